@@ -9,6 +9,7 @@
 #include <map>
 #include <utility>
 
+#include "os/mapping.h"
 #include "programs/cli/command_context.h"
 
 namespace quorate::cli {
@@ -40,18 +41,27 @@ class TemporarySpillDisk::Area final : public state::SpillArea {
   }
 
   bool write_sync(uint64_t address, std::string_view bytes) override {
-    const Status status = write_at(offset_of(address), bytes);
+    const Status status = write_at(address, bytes);
     if (!status.ok() && !std::exchange(disk_.has_warned_, true)) {
       (void)std::fprintf(stderr,
-                         "quorate: %s. The bodies of messages stay in memory; set TMPDIR to a "
-                         "directory with room for them\n",
+                         "quorate: %s. The data stays in memory; set TMPDIR to a directory with "
+                         "room for it\n",
                          status.message().c_str());
     }
     return status.ok();
   }
 
-  bool read(uint64_t address, std::span<char> out) override {
-    return ::pread(descriptor(), out.data(), out.size(), offset_of(address)) == std::ssize(out);
+  Range read(uint64_t address, uint64_t bytes) override {
+    const Result<env::Mapping::Range> range =
+        mappings_.at(address / kFileBytes)->load(address % kFileBytes, bytes);
+    if (!range.ok()) {
+      return {};
+    }
+    return {range->bytes};
+  }
+
+  void prefetch(uint64_t address, uint64_t bytes) override {
+    mappings_.at(address / kFileBytes)->prefetch(address % kFileBytes, bytes);
   }
 
   void discard(uint64_t address, uint64_t bytes) override {
@@ -62,6 +72,7 @@ class TemporarySpillDisk::Area final : public state::SpillArea {
   void remove_file(uint64_t number) override { discard(number * kFileBytes, kSlotBytes); }
 
   void clear() override {
+    mappings_.clear();
     file_.reset();
     slots_.clear();
   }
@@ -75,14 +86,20 @@ class TemporarySpillDisk::Area final : public state::SpillArea {
   }
 
  private:
-  // A large item may begin in the address range of a file and end beyond it.
-  static constexpr uint64_t kSlotBytes = 2 * kFileBytes;
+  static constexpr uint64_t kSlotBytes = kFileBytesMax;
 
-  Status write_at(off_t offset, std::string_view bytes) {
+  Status write_at(uint64_t address, std::string_view bytes) {
     if (file_ == nullptr) {
       Result<system::File> created = create_temporary_file();
       RETURN_IF_ERROR(created);
       file_ = std::move(*created);
+    }
+    off_t offset = offset_of(address);
+    if (!mappings_.contains(address / kFileBytes)) {
+      Result<std::unique_ptr<env::Mapping>> mapping = os::map_file(
+          descriptor(), static_cast<uint64_t>(offset) - address % kFileBytes, kSlotBytes);
+      RETURN_IF_ERROR(mapping);
+      mappings_.emplace(address / kFileBytes, std::move(*mapping));
     }
     while (!bytes.empty()) {
       const ssize_t count = ::pwrite(descriptor(), bytes.data(), bytes.size(), offset);
@@ -104,8 +121,9 @@ class TemporarySpillDisk::Area final : public state::SpillArea {
   [[nodiscard]] int descriptor() const { return file_ == nullptr ? -1 : ::fileno(file_.get()); }
 
   TemporarySpillDisk& disk_;
-  system::File file_;                   // null until the first write
-  std::map<uint64_t, uint64_t> slots_;  // by the number of the file
+  system::File file_;                                           // null until the first write
+  std::map<uint64_t, uint64_t> slots_;                          // by the number of the file
+  std::map<uint64_t, std::unique_ptr<env::Mapping>> mappings_;  // of the slots
 };
 
 std::unique_ptr<state::SpillArea> TemporarySpillDisk::open_area() {

@@ -22,6 +22,8 @@ namespace quorate::cli {
 // warning. Data that cannot be read back ends the process.
 class TemporarySpillDisk final : public state::SpillDisk {
  public:
+  TemporarySpillDisk() { table_budget().bytes_max = kTableBytesMax; }
+
   [[nodiscard]] std::unique_ptr<state::SpillArea> open_area() override;
   [[nodiscard]] state::SpillBudget& budget() override { return budget_; }
 
@@ -30,6 +32,7 @@ class TemporarySpillDisk final : public state::SpillDisk {
 
   // A restore reads each item once, so it gains little from keeping more of them in memory.
   static constexpr uint64_t kMemoryBytesMax = 16 * 1024 * 1024;
+  static constexpr uint64_t kTableBytesMax = 32 * 1024 * 1024;
 
   state::SpillBudget budget_{.bytes_max = kMemoryBytesMax};
   bool has_warned_ = false;

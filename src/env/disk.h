@@ -39,6 +39,22 @@ enum class OpenMode : uint8_t {
   kCreate,  // like kWrite, but creates the file if it is missing
 };
 
+// A read-only memory mapping of a file. It needs no descriptor, and may outlive its File.
+class Mapping {
+ public:
+  struct Range {
+    std::string_view bytes;
+    bool has_blocked = false;  // the bytes were not cached, so the call has waited for the disk
+  };
+  virtual ~Mapping() = default;
+
+  // Brings a range that has been written into the page cache, and returns a view of it. The view is
+  // valid until the range is discarded or the mapping is destroyed. This call may block.
+  [[nodiscard]] virtual Result<Range> load(uint64_t offset, uint64_t bytes) = 0;
+  // Starts to read a range that has been written, and does not wait for it.
+  virtual void prefetch(uint64_t /*offset*/, uint64_t /*bytes*/) {}
+};
+
 class File {
  public:
   using WriteDone = UniqueFunction<void(Status)>;
@@ -80,6 +96,10 @@ class File {
   // Marks whole blocks as unused, so that their space may eventually be freed. They must not be
   // written again until the file has been closed.
   virtual void discard(uint64_t /*offset*/, uint64_t /*bytes*/) {}
+  // Maps the first `bytes` bytes of the file, which need not exist yet.
+  [[nodiscard]] virtual Result<std::unique_ptr<Mapping>> map(uint64_t /*bytes*/) {
+    return Status(Code::kInvalidArgument, "this file cannot be mapped");
+  }
   // These functions block. They are meant for recovery, for preparing log segments and for other
   // rare work.
   [[nodiscard]] virtual Status write_blocking(uint64_t offset, std::string_view bytes) = 0;

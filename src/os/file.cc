@@ -15,6 +15,7 @@
 #include "base/assert.h"
 #include "base/lifetime.h"
 #include "env/thread.h"
+#include "os/mapping.h"
 
 namespace quorate::os {
 namespace {
@@ -570,6 +571,10 @@ void File::discard(uint64_t offset, uint64_t bytes) {
         },
         [](const Status&) {});
   }
+}
+
+Result<std::unique_ptr<env::Mapping>> File::map(uint64_t bytes) {
+  return map_file(state_->descriptor, 0, bytes);
 }
 
 Status File::write_blocking(uint64_t offset, std::string_view bytes) {

@@ -267,6 +267,7 @@ class File final : public env::File {
   void write_background(uint64_t offset, std::string bytes, env::SyncMode sync,
                         WriteDone done) override;
   void discard(uint64_t offset, uint64_t bytes) override;
+  [[nodiscard]] Result<std::unique_ptr<env::Mapping>> map(uint64_t bytes) override;
   [[nodiscard]] Status write_blocking(uint64_t offset, std::string_view bytes) override;
   [[nodiscard]] Status sync_blocking() override;
   [[nodiscard]] Status truncate(uint64_t size) override;

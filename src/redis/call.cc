@@ -401,6 +401,13 @@ void Call::yield_now() {
     require(context.store == nullptr, kTooManySteps);
     abort_with(Outcome::kNeedsSlowPath);
   }
+  yield_after_cold_read();
+}
+
+void Call::yield_after_cold_read() {
+  if (context.store == nullptr && context.view.table().is_read_limit_reached()) {
+    abort_with(Outcome::kNeedsSlowPath);
+  }
   maybe_yield_prepaid(kStepsPerYield);
 }
 
@@ -437,6 +444,9 @@ KeyEntry Call::peek(DbKey db_key, bool with_value) {
   if (lookups_to_count_ > 0) {
     --lookups_to_count_;
     ++(key.found ? context.lookups.hits : context.lookups.misses);
+  }
+  if (key.is_cold) [[unlikely]] {
+    yield_after_cold_read();
   }
   maybe_yield(kLookupSteps + db_key.key.size() / 128 + (key.was_decompressed ? key.bytes / 32 : 0));
   return key;

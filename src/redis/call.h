@@ -168,8 +168,10 @@ enum class Outcome : uint8_t {
   // kNeedsWrite and kNeedsSlowPath only occur if a command was attempted as a read
   // (BatchContext::store is null). No reply was written, and the caller must run the command again
   // as a write.
-  kNeedsWrite,     // it needs to change the state
-  kNeedsSlowPath,  // it needs more than BatchContext::steps_max, or an interpreter
+  kNeedsWrite,  // it needs to change the state
+  // It needs more than BatchContext::steps_max, or an interpreter. Or it has waited for the disk
+  // too often (Table::BlockingReadLimit), in which case it may also be repeated as a read.
+  kNeedsSlowPath,
 
   // No reply was written, and the caller must run the read again with a higher limit for its reply.
   // See BatchContext::defers_large_reply.
@@ -263,6 +265,9 @@ class Call {
   // Like maybe_yield(), but charges nothing. It is for work whose exact amount may differ between
   // replicas, such as the comparisons of a sort. The caller has charged an estimate in advance.
   void maybe_yield_prepaid(uint64_t steps);
+  // Must be called after each cold record, which may have taken as long as thousands of steps. It
+  // charges nothing, because other replicas may have the record in memory.
+  void yield_after_cold_read();
   // Counts `bytes` of temporary data against the memory budget, until refund_memory() or the end of
   // the command. It allocates nothing itself, and fails the command if the budget is exceeded.
   void charge_memory(uint64_t bytes);

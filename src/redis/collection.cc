@@ -113,7 +113,8 @@ Collection::Collection(Call& call, DbKey db_key, Type type, OpenMode mode)
   if (key.found) {
     Call::require(key.type == type, kWrongType);
     CollectionHeader header;
-    found_ = parse_header(key.value, header);
+    found_ =
+        parse_header(key.is_cold ? call.context.view.find(db_key, true).value : key.value, header);
     ASSERT(found_, "cannot decode the stored header of a collection");
     id_ = header.id;
     count = header.count;
@@ -241,7 +242,7 @@ bool CollectionRows::put(std::string_view name, std::string_view value) const {
   if (owner_ != nullptr) {
     owner_->bytes_ += value.size();
     owner_->bytes_ +=
-        hint.found() ? -table().record(hint).size() : tag_.size() + name.size() + kRowOverheadBytes;
+        hint.found() ? -table().record_bytes(hint) : tag_.size() + name.size() + kRowOverheadBytes;
   }
   call_->store().put_row(hint, value);
   call_->charge_changes();
@@ -254,7 +255,7 @@ bool CollectionRows::erase(std::string_view name) const {
   if (!hint.found()) {
     return false;
   }
-  const size_t bytes = table().record(hint).size();
+  const size_t bytes = table().record_bytes(hint);
   if (owner_ != nullptr) {
     owner_->bytes_ -= tag_.size() + name.size() + bytes + kRowOverheadBytes;
   }
@@ -277,6 +278,9 @@ void CollectionRows::erase_filtered(std::string_view first, const RowFilter& fil
         break;
       }
       const std::string_view name = at.key().substr(prefix.size());
+      if (at.head().cold_bytes != 0) [[unlikely]] {
+        call_->yield_after_cold_read();
+      }
       const std::string_view value = at.record();
       const FilterDecision decision = filter(name, value);
       if (decision == FilterDecision::kStop) {
@@ -381,7 +385,11 @@ void CollectionRows::Cursor::load_row() {
       call_->charge_memory(key_.size() - std::exchange(charged_bytes_, key_.size()));
     }
     revision_ = call_->context.view.revision();
-    call_->maybe_yield(kLookupSteps + (key_.size() + cursor_.record().size()) / 256);
+    const state::RecordHead head = cursor_.head();
+    if (head.cold_bytes != 0) [[unlikely]] {
+      call_->yield_after_cold_read();
+    }
+    call_->maybe_yield(kLookupSteps + (key_.size() + head.record_bytes()) / 256);
   }
 }
 

@@ -70,13 +70,14 @@ struct KeyEntry {
   Type type = Type::kString;
   std::string_view value = {};  // valid until the next change, or the next key that is looked up
   Stamp expires = Stamp::never();
-  // StoreView::find() sets the next six fields, and Store::put() ignores them.
+  // StoreView::find() sets the next seven fields, and Store::put() ignores them.
   uint64_t version = 0;          // the number of changes since the key was created
   uint64_t create_revision = 0;  // the revision at which the key was created
   uint64_t mod_revision = 0;     // the revision of the last change
   uint64_t bytes = 0;            // the size of a string, or of a collection with all its rows
   uint64_t count = 0;            // the elements of a collection
   bool was_decompressed = false;
+  bool is_cold = false;  // the value is on disk; no response and no charge may depend on this
   // For a hash, the earliest expiry time of any hash field. Store::put() saves it with the key.
   Stamp field_expiry = Stamp::never();
 };
@@ -127,7 +128,8 @@ class CardinalityCache {
 class StoreView {
  public:
   virtual ~StoreView() = default;
-  // Looks up a key. Unless `with_value` is true, the value of a string may be left out.
+  // Looks up a key. Unless `with_value` is true, the value of a string may be left out, and so is
+  // the value of any cold key.
   [[nodiscard]] virtual KeyEntry find(DbKey key, bool with_value) const = 0;
   [[nodiscard]] virtual const state::Table& table() const = 0;
   // Returns the prefix of the database's keys in table(). Each key is stored under this prefix

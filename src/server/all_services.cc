@@ -37,7 +37,8 @@ void register_all_machines(state::Registry& registry, state::SpillDisk* disk,
   registry.add(state::ServiceId::kMeta, [] { return state::make_machine_adapter<meta::State>(); });
   for (const verb::ServiceInfo& service : all_services()) {
     if (service.id == state::ServiceId::kKv) {
-      registry.add(service.id, [large_replies] { return kv::make_machine(large_replies); });
+      registry.add(service.id,
+                   [large_replies, disk] { return kv::make_machine(large_replies, disk); });
     } else {
       registry.add(service.id, [make = service.make, disk] { return make(disk); });
     }

@@ -136,6 +136,8 @@ struct Config {
   uint64_t snapshot_log_bytes = 0;
   uint64_t snapshot_state_percent = 0;
   uint64_t backup_log_max = 0;
+  std::optional<uint64_t> spill_max;  // empty: it follows the memory limit and the disk
+  uint64_t spill_memory_percent = 0;
   uint64_t audit_log_max = 0;
   Duration loop_spin;
   uint64_t io_threads = 0;

@@ -73,6 +73,14 @@ Status set_state_memory(Config& config, const SettingValues& values) {
   return set_size<&Config::state_memory_max, uint64_t{1} << 50>(config, values);
 }
 
+Status set_spill_max(Config& config, const SettingValues& values) {
+  config.spill_max = parse_size(values[0]);
+  if (values[0] != "auto" && config.spill_max.value_or(UINT64_MAX) > uint64_t{1} << 50) {
+    return invalid_value("must be auto, 0, or a size such as 64MiB or 100GiB");
+  }
+  return Status::success();
+}
+
 template <auto field, uint64_t min, uint64_t max>
 Status set_count(Config& config, const SettingValues& values) {
   const Result<uint64_t> value = read_count(values[0], min, max);
@@ -484,6 +492,17 @@ constexpr ConfigKeySpec kKeys[] = {
      "them. Above this size, or if the disk is nearly full, unread entries are dropped, which "
      "leaves a gap in the archive.",
      set_size<&Config::backup_log_max, uint64_t{1} << 50>},
+    {"storage.spill_max", "size", "auto",
+     "Limit for the values of keys that move to disk when memory is short. Above it, the memory "
+     "fills up, and the node refuses writes. auto means ten times the memory limit, or less if the "
+     "disk is small. 0 keeps all values in memory. The limit is split evenly among the machine's "
+     "processes.",
+     set_spill_max},
+    {"storage.spill_memory_percent", "number", "75",
+     "Values move to disk when the data that cannot be evicted exceeds this percentage of the "
+     "memory "
+     "limit. With 0, even the smallest values move immediately, which is only useful for tests.",
+     set_count<&Config::spill_memory_percent, 0, 80>},
     {"memory.state_max", "size", "auto",
      "Memory limit for stored data. Above it, the node evicts keys or refuses writes that need "
      "more memory. auto means half of the machine's or container's RAM, and any value is capped at "
@@ -518,6 +537,7 @@ bool ConfigKeySpec::is_advanced() const {
                                                    "storage.segment_bytes",
                                                    "storage.snapshot_log_bytes",
                                                    "storage.snapshot_state_percent",
+                                                   "storage.spill_memory_percent",
                                                    "loop.spin"};
   return std::ranges::count(kAdvanced, name) != 0;
 }

@@ -4,7 +4,6 @@
 #include <algorithm>
 #include <map>
 
-#include "os/process.h"
 #include "server/all_services.h"
 #include "server/set_metric.h"
 
@@ -52,6 +51,7 @@ void DiskMonitor::poll(Instant now) {
     return;
   }
   const uint64_t reserve = reserve_bytes(groups, space->total_bytes);
+  state_bytes_max_ = room_for_state(groups, *space);
   const uint64_t needed =
       reserve + (shortage_ == DiskShortage::kLocal ? reserve / kHysteresisDivisor : 0);
   if (space->free_bytes < needed) {
@@ -86,8 +86,31 @@ uint64_t DiskMonitor::reserve_bytes(const std::vector<GroupId>& groups, uint64_t
     unsnapshotted_bytes +=
         std::min(bytes - snapshot_bytes[id], deps_.node.storage().retention().live_bytes_of(id));
   }
-  const uint64_t log_reserve = 2 * deps_.config.segment_bytes + kWritesInFlightBytes;
-  return std::min(log_reserve, disk_bytes / kLogReserveDivisor) + largest + unsnapshotted_bytes;
+  return log_reserve_bytes(disk_bytes) + largest + unsnapshotted_bytes;
+}
+
+uint64_t DiskMonitor::log_reserve_bytes(uint64_t disk_bytes) const {
+  return std::min(2 * deps_.config.segment_bytes + kWritesInFlightBytes,
+                  disk_bytes / kLogReserveDivisor);
+}
+
+// A byte of state needs five bytes of disk: one in a spill file, one in a snapshot, up to two in
+// the log, and one in the reserve. The files of this process count as room, so the result does not
+// change while they come and go. Files of other processes lower it as they grow, and it is still
+// reached before the reserve.
+uint64_t DiskMonitor::room_for_state(const std::vector<GroupId>& groups,
+                                     const os::DiskSpace& space) const {
+  constexpr uint64_t kDiskBytesPerStateByte = 5;
+  uint64_t room = space.free_bytes / deps_.config.processes;
+  for (const wal::SnapshotInfo& info : deps_.node.storage().snapshots().list()) {
+    room += info.bytes;
+  }
+  for (const GroupId id : groups) {
+    const uint64_t log_bytes = deps_.node.storage().retention().live_bytes_of(id);
+    room += deps_.node.group(id)->machine().spilled_bytes();
+    room += log_bytes == UINT64_MAX ? 0 : log_bytes;  // the size is unknown after a read error
+  }
+  return (room - std::min(room, log_reserve_bytes(space.total_bytes))) / kDiskBytesPerStateByte;
 }
 
 bool DiskMonitor::are_peers_low_on_space(const std::vector<GroupId>& groups) const {

@@ -85,6 +85,7 @@ void MemoryMonitor::poll(Instant now) {
 void MemoryMonitor::update_usage(const std::vector<GroupId>& groups) {
   update_limit();
   usage_ = measure(groups);
+  usage_.fixed = deps_.spill.update(usage_.used - usage_.evictable, bytes_max_, now_);
   used_bytes_peak_ = std::max(used_bytes_peak_, usage_.used);
   update_refusals();
   update_shortage_errors();
@@ -276,11 +277,14 @@ void MemoryMonitor::request_eviction(GroupId id, uint64_t excess, uint64_t evict
 // toward the limit here. As long as eviction can free enough memory, writes are only delayed, not
 // rejected.
 node::HeartbeatReport::MemoryPressure MemoryMonitor::local_pressure() const {
-  const uint64_t unevictable = usage_.used - (limit_confirmation_failed_ ? 0 : usage_.evictable);
+  const uint64_t unevictable = usage_.fixed + (limit_confirmation_failed_ ? usage_.evictable : 0);
   const uint64_t reserve = std::max(bytes_max_ / kDrainReserveDivisor, kDrainReserveBytesMin);
   node::Node::ServiceSet large_services;
   for (size_t number = 0; number < large_services.size(); ++number) {
-    large_services.set(number, usage_.used_by_service[number] > bytes_max_ / kSmallServiceDivisor);
+    const bool is_kv = number == static_cast<size_t>(state::ServiceId::kKv);
+    const uint64_t bytes =
+        usage_.used_by_service[number] + (is_kv ? deps_.spill.spilled_bytes() : 0);
+    large_services.set(number, bytes > bytes_max_ / kSmallServiceDivisor);
   }
   return {.low_memory_services = unevictable > bytes_max_ ? large_services.to_ullong() : 0,
           .has_reserve = unevictable <= bytes_max_ + reserve,

@@ -10,6 +10,8 @@
 // lists. The workers of Celery and RQ must write before they can run a job, so they could never
 // drain a backlog that has reached the limit itself.
 //
+// Values that can still move to disk never cause a refusal; see spill_monitor.h.
+//
 // Each of these decisions is made by the node that receives a command, before it is proposed. So
 // the replicas need not agree on them.
 //
@@ -29,6 +31,7 @@
 #include "meta/api.h"
 #include "node/node.h"
 #include "server/logger.h"
+#include "server/spill_monitor.h"
 #include "verb/fence.h"
 
 namespace quorate::server {
@@ -42,6 +45,7 @@ class MemoryMonitor {
   struct Dependencies {
     node::Node& node;
     kv::Api& kv;
+    SpillMonitor& spill;
     Metrics& metrics;
     const Logger& log;
   };
@@ -83,6 +87,7 @@ class MemoryMonitor {
 
     uint64_t used = 0;  // counts against the limit
     uint64_t evictable = 0;
+    uint64_t fixed = 0;               // can be neither evicted nor spilled
     uint64_t volatile_evictable = 0;  // part of `evictable`
     uint64_t evicted_keys = 0;
     uint64_t expired_keys = 0;

@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <cstdlib>
 #include <fstream>
 #include <iterator>
 #include <string>
@@ -373,6 +374,18 @@ Status NodeRuntime::open_loop() {
   return Status::success();
 }
 
+void NodeRuntime::open_spill_files() {
+  spill_ = std::make_unique<node::SpillFiles>(*disk_);
+  spill_->set_exit_handler([this](const Status& error) {
+    log_.error("failed", {{"reason", "the disk failed: " + error.message()}});
+    node::CrashLoopGuard::on_disk_failure();
+    std::_Exit(EXIT_FAILURE);
+  });
+  const MemoryMonitor::Limits limits = memory_limits(config_);
+  SpillMonitor::prepare(config_, std::min(limits.configured, limits.upper_bound),
+                        spill_->table_budget());
+}
+
 Status NodeRuntime::open_node() {
   const Instant started_at = clock_.now();
   os::Disk::Options disk;
@@ -385,7 +398,7 @@ Status NodeRuntime::open_node() {
   RETURN_IF_ERROR(node::load_identity(*disk_));
   RETURN_IF_ERROR(open_net());
 
-  spill_ = std::make_unique<node::SpillFiles>(*disk_);
+  open_spill_files();
   register_machines();
   node::Options options = node_options(config_);
   options.seed = mix64(static_cast<uint64_t>(clock_.wall().micros()) ^ config_.node);
@@ -411,8 +424,11 @@ Status NodeRuntime::open_node() {
   placement_ = std::make_unique<node::PlacementDriver>(*node_, clock_, *loop_, placement);
   kv_ = std::make_unique<kv::Api>(*node_);
   keyspace_binder_ = std::make_unique<DefaultKeyspaceBinder>(*node_, *kv_);
+  spill_monitor_ = std::make_unique<SpillMonitor>(
+      SpillMonitor::Dependencies{config_, *node_, spill_->table_budget(), metrics_, log_});
   memory_monitor_ = std::make_unique<MemoryMonitor>(
-      MemoryMonitor::Dependencies{*node_, *kv_, metrics_, log_}, memory_limits(config_));
+      MemoryMonitor::Dependencies{*node_, *kv_, *spill_monitor_, metrics_, log_},
+      memory_limits(config_));
   disk_monitor_ =
       std::make_unique<DiskMonitor>(DiskMonitor::Dependencies{config_, *node_, metrics_, log_});
   long_commands_ = std::make_unique<LongCommandMonitor>(*node_, log_);
@@ -631,7 +647,10 @@ resp::Frontend::Options NodeRuntime::frontend_options() {
                               .state_bytes_peak = memory_monitor_->used_bytes_peak(),
                               .system_memory_bytes = system_bytes,
                               .fences = memory_monitor_->fences().count,
-                              .fence_bytes = memory_monitor_->fences().bytes};
+                              .fence_bytes = memory_monitor_->fences().bytes,
+                              .spilled_bytes = spill_monitor_->spilled_bytes(),
+                              .spilled_bytes_max = spill_monitor_->spilled_bytes_max(),
+                              .cold_reads = spill_monitor_->cold_reads()};
   };
   options.authenticator = authenticator_.get();
   return options;
@@ -753,6 +772,7 @@ void NodeRuntime::poll_health() {
   }
   if (ready) {
     provisioner_->poll(now);
+    spill_monitor_->set_disk_room(disk_monitor_->state_bytes_max());
   }
   if (default_has_local_reads(node_->meta_state()) != kv_->has_local_reads(kv::KeyspaceId())) {
     keyspaces_->refresh_default_keyspace();

@@ -53,6 +53,7 @@ class DiskMonitor;
 class LongCommandMonitor;
 class SkipVoting;
 class MemoryMonitor;
+class SpillMonitor;
 class PrincipalAdmin;
 class NodeAdmin;
 class CacheServiceHost;
@@ -129,6 +130,7 @@ class NodeRuntime {
   [[nodiscard]] Status open_net();
   [[nodiscard]] bool is_in_other_zone(NodeId peer) const;
   [[nodiscard]] Status prepare_crash_guard(node::Options& options);
+  void open_spill_files();
   void register_machines();
   void open_console();
   [[nodiscard]] Status open_loop();
@@ -185,6 +187,7 @@ class NodeRuntime {
   state::Registry registry_;
   std::unique_ptr<os::MappedFile> crash_file_;
   std::unique_ptr<node::Node> node_;
+  std::unique_ptr<SpillMonitor> spill_monitor_;
   std::unique_ptr<MemoryMonitor> memory_monitor_;
   std::unique_ptr<DiskMonitor> disk_monitor_;
   std::unique_ptr<LongCommandMonitor> long_commands_;

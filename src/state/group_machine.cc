@@ -424,7 +424,7 @@ void GroupMachine::end_speculation(Yielder* yielder) {
 }
 
 Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
-                           std::string& answer) const {
+                           std::string& answer, bool* must_retry) const {
   const AnyMachine* const machine = this->service(service);
   if (machine == nullptr) {
     return Status(Code::kInvalidArgument, "this group has no such service");
@@ -434,7 +434,11 @@ Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
   } else if (query == kGroupSizeQuery) {
     encode_status(Status(), answer);
     Writer(answer).varint(state_bytes());
-  } else if (!answer_ready_query(query, *machine, answer)) {
+  } else if (answer_ready_query(query, *machine, answer)) {
+    return Status::success();
+  } else if (must_retry != nullptr) {
+    *must_retry = !machine->try_query(query, now, answer);
+  } else {
     machine->query(query, now, answer);
   }
   return Status::success();

@@ -237,6 +237,13 @@ class AnyMachine {
   // Runs a read-only query and appends its encoded answer. `now` is the time against which TTLs are
   // checked: the timestamp of the group's newest entry, or the leader's wall time if that is later.
   virtual void query(std::string_view query, Stamp now, std::string& answer) const = 0;
+  // Like query(), but gives up if it has waited for the disk several times, and then returns false.
+  // The caller must discard the answer, let the event loop run, and try again.
+  [[nodiscard]] virtual bool try_query(std::string_view bytes, Stamp now,
+                                       std::string& answer) const {
+    query(bytes, now, answer);
+    return true;
+  }
   // Returns the latest expiry time of a key that a lookup has found expired since the last call.
   // Such a result is final only once the log has reached that time. Until then, an entry with an
   // earlier timestamp can still extend the TTL, and the key would come back.
@@ -291,9 +298,9 @@ class AnyMachine {
   [[nodiscard]] virtual size_t memory_bytes() const = 0;
   // The size of the data that is in spill files (spill.h), and so not part of memory_bytes().
   [[nodiscard]] virtual uint64_t spilled_bytes() const { return 0; }
-  // compact() defragments memory for a few milliseconds per call, and does not change the logical
-  // state. It invalidates all views into the machine. REQUIRES: no command or speculative execution
-  // is in progress.
+  // compact() defragments memory or moves data to disk, for a few milliseconds per call. It does
+  // not change the logical state. It invalidates all views into the machine. REQUIRES: no command
+  // or speculative execution is in progress.
   [[nodiscard]] virtual bool wants_compaction() const { return false; }
   virtual void compact() {}
 };

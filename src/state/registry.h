@@ -73,6 +73,13 @@ concept SupportsCompaction = requires(M& machine) {
   machine.compact();
 };
 
+// A machine whose commands and queries may have to read records from disk; see Table::spill().
+template <class M>
+concept HasColdRecords = requires(const M& const_machine) {
+  { const_machine.table().has_spilled() } -> std::same_as<bool>;
+  const_machine.limit_blocking_reads();
+};
+
 // A machine that reports how many blocked clients could continue; see AnyMachine::ready_count().
 template <class M>
 concept CountsReadyWaiters = requires(const M& const_machine, std::string_view subject) {
@@ -194,6 +201,11 @@ class MachineAdapter final : public AnyMachine {
     return Status::success();
   }
   [[nodiscard]] ExecutionMode execution_mode_of(std::string_view command) const override {
+    if constexpr (HasColdRecords<M>) {
+      if (machine_.table().has_spilled()) {  // any command may have to wait for the disk
+        return std::max(M::execution_mode_of(command), ExecutionMode::kLong);
+      }
+    }
     if constexpr (SupportsSpeculation<M>) {
       return M::execution_mode_of(command);
     }
@@ -328,6 +340,15 @@ class MachineAdapter final : public AnyMachine {
   [[nodiscard]] uint64_t digest() const override { return machine_.digest(); }
   void check_invariants() const override { machine_.check_invariants(); }
   [[nodiscard]] size_t memory_bytes() const override { return machine_.memory_bytes(); }
+  [[nodiscard]] bool try_query(std::string_view bytes, Stamp now,
+                               std::string& answer) const override {
+    if constexpr (HasColdRecords<M>) {
+      const auto limit = machine_.limit_blocking_reads();
+      query(bytes, now, answer);
+      return !machine_.table().is_read_limit_reached();
+    }
+    return AnyMachine::try_query(bytes, now, answer);
+  }
   [[nodiscard]] uint64_t spilled_bytes() const override {
     if constexpr (requires { machine_.spilled_bytes(); }) {
       return machine_.spilled_bytes();

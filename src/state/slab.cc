@@ -209,6 +209,23 @@ std::vector<uint16_t> Slab::live_blocks(const Chunk& chunk) {
   return blocks;
 }
 
+std::vector<Slab::Ref> Slab::blocks_from(Ref first, size_t bytes_min) const {
+  std::vector<Ref> refs;
+  for (uint32_t number = first >> kBlockBits; number < chunks_.size() && refs.empty(); ++number) {
+    const Chunk& chunk = chunks_[number];
+    if (chunk.base == nullptr ||
+        (chunk.size_class != kLargeClass && chunk.block_bytes < bytes_min)) {
+      continue;
+    }
+    for (const uint16_t block : live_blocks(chunk)) {
+      if (const Ref ref = number << kBlockBits | block; ref >= first) {
+        refs.push_back(ref);
+      }
+    }
+  }
+  return refs;
+}
+
 void Slab::free_large_blocks(const Chunk& chunk) {
   for (const uint16_t block : live_blocks(chunk)) {
     ::operator delete(large_at(chunk.at(block)).bytes);

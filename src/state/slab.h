@@ -91,6 +91,10 @@ class Slab {
   // and continues where the previous call stopped.
   void compact(const OnMoved& on_moved);
 
+  // Visits the blocks of at least `bytes_min` bytes in the order of their references, a chunk at a
+  // time. Returns those of one chunk, from `first` on, or nothing if no chunk has any.
+  [[nodiscard]] std::vector<Ref> blocks_from(Ref first, size_t bytes_min) const;
+
   [[nodiscard]] char* at(Ref ref) {
     const Chunk& chunk = chunks_[ref >> kBlockBits];
     char* const slot = chunk.at(ref & kBlockMask);
@@ -203,7 +207,9 @@ class Slab {
 // SlabEntries: stores each key together with its record in one Slab block, called an entry. The
 // indexes of a Table point to entries.
 //
-//   entry = key length u24, record length u24, key, record
+//   entry = key length u23, cold flag u1, record length u24, key, record
+//
+// The record of a cold entry is only a stub; see cold_records.h.
 
 using Ref = Slab::Ref;
 
@@ -217,7 +223,7 @@ struct RecordParts {
 
 class SlabEntries {
  public:
-  static constexpr size_t kKeyBytesMax = 0xff'ffff;
+  static constexpr size_t kKeyBytesMax = 0x7f'ffff;
 
   [[nodiscard]] Ref make(std::string_view key, const RecordParts& record) {
     ASSERT(key.size() <= kKeyBytesMax);
@@ -266,6 +272,16 @@ class SlabEntries {
     copy(at + kHeaderBytes + sizes_at(at).key + offset, bytes);
   }
 
+  // The flag is cleared when the record is replaced.
+  void mark_cold(Ref ref) { slab_.at(ref)[kColdFlagOffset] |= kColdFlag; }
+  [[nodiscard]] bool is_cold(Ref ref) const {
+    return (slab_.at(ref)[kColdFlagOffset] & kColdFlag) != 0;
+  }
+  // See Slab::blocks_from().
+  [[nodiscard]] std::vector<Ref> entries_from(Ref first, size_t record_bytes_min) const {
+    return slab_.blocks_from(first, kHeaderBytes + record_bytes_min);
+  }
+
   void free(Ref ref) {
     const EntrySizes sizes = sizes_at(slab_.at(ref));
     slab_.free(ref, kHeaderBytes + sizes.key + sizes.record);
@@ -292,12 +308,15 @@ class SlabEntries {
 
  private:
   static constexpr size_t kHeaderBytes = 6;
+  static constexpr size_t kRecordBytesMax = 0xff'ffff;
+  static constexpr size_t kColdFlagOffset = 2;
+  static constexpr char kColdFlag = static_cast<char>(0x80);
   struct EntrySizes {
     uint32_t key;
     uint32_t record;
   };
 
-  // Reads the two 24-bit lengths with two overlapping 32-bit loads, at offsets 0 and 2.
+  // Reads the two lengths with two overlapping 32-bit loads, at offsets 0 and 2.
   static EntrySizes sizes_at(const char* at) {
     EntrySizes words{};
     std::memcpy(&words.key, at, sizeof(words.key));
@@ -310,7 +329,7 @@ class SlabEntries {
     }
   }
   static void set_sizes(char* at, uint32_t key_bytes, size_t record_bytes) {
-    ASSERT(record_bytes <= kKeyBytesMax);
+    ASSERT(record_bytes <= kRecordBytesMax);
     const uint64_t sizes = record_bytes << 24 | key_bytes;
     std::memcpy(at, &sizes, kHeaderBytes);
   }

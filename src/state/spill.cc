@@ -2,6 +2,7 @@
 #include "state/spill.h"
 
 #include <algorithm>
+#include <iterator>
 #include <utility>
 
 #include "base/assert.h"
@@ -21,6 +22,12 @@ constexpr uint64_t kRetryBytes = 1024 * 1024;
 // sparse block in a file are freed individually. Otherwise a single long-lived message would keep a
 // whole block allocated.
 constexpr uint32_t kSparseDivisor = 8;
+// Two reads of one block count as sequential if at most this many other blocks were read between
+// them. That allows for the consumers of several lists at once.
+constexpr uint64_t kRecentBlocksMax = 64;
+// A sequential read prefetches this many blocks in each direction. A list may be consumed in the
+// opposite order of its addresses.
+constexpr int kReadAheadBlocks = 3;
 
 constexpr uint64_t rounded_up(uint64_t value, uint64_t unit) {
   return (value + unit - 1) / unit * unit;
@@ -56,16 +63,17 @@ bool SpillStore::is_valid_address(const SpillHandle& item, uint64_t end) const {
   return !item.none() && is_in_block && item.address <= end && item.bytes <= end - item.address;
 }
 
-void SpillStore::attach_disk(SpillDisk& disk) {
+void SpillStore::attach_disk(SpillDisk& disk, SpillBudget& budget) {
   ASSERT(blocks_.empty());
   area_ = disk.open_area();
-  budget_ = &disk.budget();
+  budget_ = &budget;
 }
 
 void SpillStore::account_memory(size_t before, size_t after) {
   memory_bytes_ += after - before;
   if (budget_ != nullptr) {
     budget_->bytes += after - before;
+    budget_->retry_bytes = std::min(budget_->retry_bytes, budget_->bytes + kRetryBytes);
   }
 }
 
@@ -88,9 +96,6 @@ void SpillStore::put(const SpillHandle& item, std::string_view bytes, SpillTimin
   const bool is_in_file =
       block.location == BlockLocation::kFile && area_->write_sync(item.address, bytes);
   if (is_in_file) {
-    if (cached_block_number_ == number) {
-      cached_block_number_ = UINT64_MAX;
-    }
     account_file_bytes(0, item.bytes);
   } else if (block.location == BlockLocation::kFile) {
     load_into_memory(number, block);
@@ -141,14 +146,11 @@ void SpillStore::end_restore(uint64_t end) {
 
 // Reads a whole block back into memory.
 void SpillStore::load_into_memory(uint64_t block_number, Block& block) {
-  if (cached_block_number_ == block_number) {
-    cached_block_number_ = UINT64_MAX;
-  }
-  block.bytes.resize(block.end);
+  block.bytes = area_->read(address_of(block_number), block.end).bytes;
   block.begin = 0;
-  if (!area_->read(address_of(block_number), block.bytes)) {
-    is_damaged_ = true;
-    area_->on_damage(address_of(block_number));
+  if (block.bytes.empty()) {
+    block.bytes.resize(block.end);
+    report_damage(address_of(block_number));
   }
   account_memory(0, heap_bytes(block.bytes));
   block.location = BlockLocation::kMemory;
@@ -175,6 +177,16 @@ bool SpillStore::update_page_counts(Block& block, const SpillHandle& item, int c
 
 bool SpillStore::is_sparse(const Block& block) {
   return block.live_bytes <= block.end / kSparseDivisor;
+}
+
+void SpillStore::retain(const SpillHandle& item) {
+  Block& block = blocks_.at(block_number_of(item));
+  ++block.items;
+  block.live_bytes += item.bytes;
+  (void)update_page_counts(block, item, 1);
+  if (block.location == BlockLocation::kFile) {
+    account_file_bytes(0, item.bytes);
+  }
 }
 
 void SpillStore::remove(const SpillHandle& item) {
@@ -220,14 +232,8 @@ void SpillStore::reclaim_space(const SpillHandle& item) {
 
 void SpillStore::drop(Blocks::iterator found) {
   const auto& [number, block] = *found;
-  if (block.location == BlockLocation::kFile) {
-    if (!remove_from_file(number)) {
-      area_->discard(address_of(number), rounded_up(block.end, SpillArea::kPageBytes));
-    }
-    if (cached_block_number_ == number) {
-      cached_block_number_ = UINT64_MAX;
-      free_bytes(cached_block_);
-    }
+  if (block.location == BlockLocation::kFile && !remove_from_file(number)) {
+    area_->discard(address_of(number), rounded_up(block.end, SpillArea::kPageBytes));
   }
   account_memory(heap_bytes(block.bytes), 0);
   in_memory_.erase(number);
@@ -274,9 +280,8 @@ void SpillStore::clear() {
   in_memory_.clear();
   block_counts_by_file_.clear();
   account_file_bytes(file_bytes_, 0);
-  cached_block_number_ = UINT64_MAX;
-  free_bytes(cached_block_);
-  read_buffers_.clear();
+  deferred_removals_.clear();
+  retired_buffers_.clear();
 }
 
 // ---- into files ---------------------------------------------------------------------------------
@@ -286,7 +291,7 @@ void SpillStore::clear() {
 // they become the oldest, so mostly cold data goes to disk.
 void SpillStore::spill_to_fit_budget(uint64_t newest, SpillTiming timing) {
   while (budget_ != nullptr && budget_->bytes - budget_->writing_bytes > budget_->bytes_max &&
-         budget_->bytes >= retry_threshold_bytes_ && !in_memory_.empty()) {
+         budget_->bytes >= budget_->retry_bytes && !in_memory_.empty()) {
     auto oldest = in_memory_.begin();
     if (*oldest == newest && ++oldest == in_memory_.end()) {
       return;
@@ -319,14 +324,18 @@ void SpillStore::on_written(uint64_t block_number, bool is_written, SpillTiming 
   ASSERT(found != blocks_.end() && found->second.location == BlockLocation::kWriting);
   Block& block = found->second;
   budget_->writing_bytes -= block.bytes.size();
+  budget_->has_failed_write = !is_written;
   if (!is_written) {
-    retry_threshold_bytes_ = budget_->bytes + kRetryBytes;
+    budget_->retry_bytes = budget_->bytes + kRetryBytes;
     block.location = BlockLocation::kMemory;
     in_memory_.insert(block_number);
     (void)remove_from_file(block_number);
   } else {
-    retry_threshold_bytes_ = 0;
+    budget_->retry_bytes = 0;
     account_memory(heap_bytes(block.bytes), 0);
+    if (block.has_views) {
+      retired_buffers_.push_back(std::move(block.bytes));
+    }
     free_bytes(block.bytes);
     block.location = BlockLocation::kFile;
     account_file_bytes(0, block.live_bytes);
@@ -351,56 +360,90 @@ void SpillStore::on_written(uint64_t block_number, bool is_written, SpillTiming 
 std::string_view SpillStore::read(const SpillHandle& item) const {
   constexpr uint64_t kReadSteps = 16;
   steps_ += kReadSteps + Table::steps_for(item.bytes);
-  const Block& block = blocks_.at(block_number_of(item));
-  if (block.location != BlockLocation::kFile) {
-    return std::string_view(block.bytes).substr(offset_of(item) - block.begin, item.bytes);
-  }
-  std::string& bytes = read_buffers_.emplace_back();
-  if (!read_into(item, bytes)) {
-    return {};
-  }
-  return std::string_view(bytes);
+  return view_of(item);
 }
 
 bool SpillStore::read_into(const SpillHandle& item, std::string& out) const {
-  const uint64_t number = block_number_of(item);
-  const Block& block = blocks_.at(number);
-  const size_t before = out.size();
-  if (block.location != BlockLocation::kFile) {
-    out.append(block.bytes, offset_of(item) - block.begin, item.bytes);
-    return true;
-  }
-  const bool is_read = read_from_file(number, block, item, out);
-  out.resize(before + item.bytes);
-  const bool is_valid = is_read && crc32c(std::string_view(out).substr(before)) == item.checksum;
-  if (!is_valid) {
-    is_damaged_ = true;
-    area_->on_damage(item.address);
-  }
-  return is_valid;
+  const std::string_view bytes = view_of(item);
+  out.append(bytes).append(item.bytes - bytes.size(), '\0');
+  return !bytes.empty();
 }
 
-bool SpillStore::read_from_file(uint64_t block_number, const Block& block, const SpillHandle& item,
-                                std::string& out) const {
-  if (is_large(block)) {
-    const size_t before = out.size();
-    out.resize(before + item.bytes);
-    return area_->read(item.address, std::span(out).subspan(before));
+std::string_view SpillStore::view_of(const SpillHandle& item) const {
+  const auto found = blocks_.find(block_number_of(item));
+  ASSERT(found != blocks_.end());
+  if (const Block& block = found->second; block.location != BlockLocation::kFile) {
+    block.has_views = true;
+    return std::string_view(block.bytes).substr(offset_of(item) - block.begin, item.bytes);
   }
-  if (cached_block_number_ != block_number) {
-    cached_block_.resize(block.end);
-    cached_block_number_ =
-        area_->read(address_of(block_number), cached_block_) ? block_number : UINT64_MAX;
+  if (item != last_read_) {
+    ++budget_->reads;
+    read_ahead(found, item);
+    last_read_ = item;
   }
-  if (cached_block_number_ == block_number) {
-    out.append(cached_block_, offset_of(item), item.bytes);
+  const SpillArea::Range range = area_->read(item.address, item.bytes);
+  if (range.has_blocked) {
+    ++budget_->blocking_reads;
   }
-  return cached_block_number_ == block_number;
+  if (range.bytes.empty() || crc32c(range.bytes) != item.checksum) {
+    report_damage(item.address);
+    return {};
+  }
+  return range.bytes;
+}
+
+// A single read fetches only the pages of its item. A second read in the same block is taken as
+// sequential, and prefetches the block and its neighbours. A read of a neighbour then continues
+// that.
+void SpillStore::read_ahead(Blocks::const_iterator block, const SpillHandle& item) const {
+  if (read_clock_ == 0 || block_number_of(item) != block_number_of(last_read_)) {
+    ++read_clock_;
+  }
+  if (!is_recent(std::exchange(block->second.read_at, read_clock_))) {
+    return;
+  }
+  const auto prefetch_block = [this](const Blocks::value_type& numbered) {
+    const auto& [number, each] = numbered;
+    if (each.location == BlockLocation::kFile && !is_large(each) &&
+        !is_recent(each.prefetched_at)) {
+      each.prefetched_at = each.read_at = read_clock_;
+      area_->prefetch(address_of(number), each.end);
+    }
+  };
+  prefetch_block(*block);
+  auto before = block;
+  auto after = block;
+  for (int distance = 0; distance < kReadAheadBlocks; ++distance) {
+    if (std::next(after) != blocks_.end()) {
+      prefetch_block(*++after);
+    }
+    if (before != blocks_.begin()) {
+      prefetch_block(*--before);
+    }
+  }
+}
+
+bool SpillStore::is_recent(uint64_t clock) const {
+  return clock != 0 && read_clock_ - clock <= kRecentBlocksMax;
+}
+
+bool SpillStore::prefetch(const SpillHandle& item) const {
+  const Block& block = blocks_.at(block_number_of(item));
+  if (block.location != BlockLocation::kFile || is_recent(block.prefetched_at)) {
+    return false;
+  }
+  area_->prefetch(item.address, item.bytes);
+  return true;
+}
+
+void SpillStore::report_damage(uint64_t address) const {
+  is_damaged_ = true;
+  area_->on_damage(address);
 }
 
 size_t SpillStore::memory_bytes() const {
   constexpr size_t kNodeBytes = 48;
-  return memory_bytes_ + blocks_.size() * (sizeof(Block) + kNodeBytes) + cached_block_.capacity() +
+  return memory_bytes_ + blocks_.size() * (sizeof(Block) + kNodeBytes) +
          deferred_removals_.capacity() * sizeof(SpillHandle);
 }
 

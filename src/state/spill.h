@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// SpillStore: storage for data that a state machine holds but seldom reads, such as the bodies of
-// queued messages. The data stays in memory up to a budget, and is spilled to files beyond that.
+// SpillStore: storage for data that a state machine holds but seldom reads: the bodies of queued
+// messages, and the cold records of a table. The data stays in memory up to a budget, and is
+// spilled to files beyond that. Files are read through a mapping, so the page cache is the only
+// read cache.
 //
 // A spill extends the memory of a process and is not durable. It begins empty; its contents are
 // also in the log and in snapshots, like the rest of a machine, and a restart fills it again. So a
@@ -8,8 +10,8 @@
 //
 //   addresses   | block of 128 KiB | block | large item, alone in blocks of its own | block | ...
 //
-// Addresses are part of the state and the same on every replica: assign_address() assigns them in
-// order. Each node decides itself which blocks are in memory.
+// assign_address() assigns addresses in order, so a queue can keep them in its replicated state.
+// Each node decides itself which blocks are in memory.
 //
 //   1. An item never spans blocks. An item larger than a block gets an oversized block to itself.
 //   2. A block is in memory until it is completely in a file.
@@ -19,7 +21,6 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
-#include <deque>
 #include <map>
 #include <memory>
 #include <set>
@@ -49,11 +50,15 @@ class SpillStore {
   explicit SpillStore(uint64_t block_bytes = kBlockBytes) : block_bytes_(block_bytes) {}
   SpillStore(const SpillStore&) = delete;
   SpillStore& operator=(const SpillStore&) = delete;
-  ~SpillStore() { clear(); }
+  ~SpillStore() {
+    is_pinned_ = false;
+    clear();
+  }
 
   // Enables spilling to `disk`. Without this call everything stays in memory. REQUIRES: the spill
   // is empty, and `disk` outlives it.
-  void attach_disk(SpillDisk& disk);
+  void attach_disk(SpillDisk& disk) { attach_disk(disk, disk.budget()); }
+  void attach_disk(SpillDisk& disk, SpillBudget& budget);
 
   // Assigns the address of the next item. `end` is the end of the previous item, and is advanced.
   // REQUIRES: !bytes.empty().
@@ -73,27 +78,35 @@ class SpillStore {
   // be added. They cannot be added in the file: unused file ranges are freed by punching holes, and
   // a hole must not be written again.
   void end_restore(uint64_t end);
+  // Adds a reference to an item, which then needs one more call of remove().
+  void retain(const SpillHandle& item);
   void remove(const SpillHandle& item);
   void clear();
 
-  // Returns the item's bytes. The view stays valid across further read() calls, but not across any
-  // other call. It is empty if the item is damaged on disk (see SpillArea::on_damage()).
+  // Returns the item's bytes. The view is valid until the next put() or end_reads(), or until the
+  // item's space is freed. It is empty if the item is damaged on disk (see SpillArea::on_damage()).
   [[nodiscard]] std::string_view read(const SpillHandle& item) const;
   // Appends the item's bytes to `out`. Returns false if they are damaged on disk; `out` grows by
   // the item's size even then.
   bool read_into(const SpillHandle& item, std::string& out) const;
+  // Starts to read an item from its file. Returns false if that is not needed.
+  bool prefetch(const SpillHandle& item) const;
   // True if any item was found to be damaged.
   [[nodiscard]] bool is_damaged() const { return is_damaged_; }
   // The cost of all calls of read() so far, for AnyMachine::steps(). It does not depend on whether
   // an item was in memory or on disk, because that differs between replicas.
   [[nodiscard]] uint64_t steps() const { return steps_; }
-  // Frees the copies that read() has made.
-  void end_reads() const { read_buffers_.clear(); }
+  // Frees the memory that was only kept for the views that read() has returned.
+  void end_reads() const { retired_buffers_.clear(); }
 
   // Keeps removed items readable until unpin(), because a snapshot in progress may still need
   // them. clear() must not be called in between.
   void pin() { is_pinned_ = true; }
   void unpin();
+  // True if unpin() or end_reads() would free anything.
+  [[nodiscard]] bool has_garbage() const {
+    return !deferred_removals_.empty() || !retired_buffers_.empty();
+  }
 
   [[nodiscard]] size_t memory_bytes() const;
   // The size of the data that is on disk and not in memory.
@@ -110,6 +123,10 @@ class SpillStore {
     uint32_t items = 0;
     uint64_t live_bytes = 0;  // total size of the live items
     BlockLocation location = BlockLocation::kMemory;
+    mutable bool has_views = false;  // read() has returned a view into `bytes`
+    // The values of read_clock_ at which a part of the block, and all of it, was last requested.
+    mutable uint64_t read_at = 0;
+    mutable uint64_t prefetched_at = 0;
     // Live items per page; unused for a large item.
     std::array<uint16_t, kPagesPerBlock> items_per_page = {};
   };
@@ -125,8 +142,10 @@ class SpillStore {
   void write(uint64_t block_number, Block& block, SpillTiming timing);
   void on_written(uint64_t block_number, bool is_written, SpillTiming timing);
   void discard_unused(uint64_t block_number, const Block& block);
-  [[nodiscard]] bool read_from_file(uint64_t block_number, const Block& block,
-                                    const SpillHandle& item, std::string& out) const;
+  [[nodiscard]] std::string_view view_of(const SpillHandle& item) const;
+  void read_ahead(Blocks::const_iterator block, const SpillHandle& item) const;
+  [[nodiscard]] bool is_recent(uint64_t clock) const;
+  void report_damage(uint64_t address) const;
   void account_memory(size_t before, size_t after);
 
   [[nodiscard]] uint64_t block_number_of(const SpillHandle& item) const {
@@ -154,18 +173,15 @@ class SpillStore {
   std::map<uint64_t, uint32_t> block_counts_by_file_;  // the number of blocks in each file
   uint64_t memory_bytes_ = 0;
   uint64_t file_bytes_ = 0;
-  // After a failed file write, spilling pauses until the memory in use (SpillBudget::bytes) has
-  // grown to this many bytes.
-  uint64_t retry_threshold_bytes_ = 0;
   bool is_pinned_ = false;
   std::vector<SpillHandle> deferred_removals_;  // removals deferred until unpin()
-  // A cached copy of the block that was last read from a file. Items are mostly read in order, so
-  // the next one is usually in the same block.
-  mutable uint64_t cached_block_number_ = UINT64_MAX;
-  mutable std::string cached_block_;
+  mutable SpillHandle last_read_;               // the last item that was read from a file
+  mutable uint64_t read_clock_ = 0;             // advances when a read moves to another block
   mutable bool is_damaged_ = false;
   mutable uint64_t steps_ = 0;
-  mutable std::deque<std::string> read_buffers_;  // backs the views returned by read()
+  // The memory of blocks that have reached their file. A paused command may still have a view of
+  // it.
+  mutable std::vector<std::string> retired_buffers_;
 };
 
 }  // namespace quorate::state

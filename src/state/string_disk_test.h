@@ -7,7 +7,6 @@
 
 #include <map>
 #include <memory>
-#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -42,6 +41,7 @@ class StringDisk final : public SpillDisk {
   bool is_full = false;
   bool is_damaged = false;  // the spill has reported corruption
   size_t writes = 0;
+  uint64_t prefetched_bytes = 0;
 
  private:
   static constexpr uint64_t kPage = SpillArea::kPageBytes;
@@ -67,13 +67,15 @@ class StringDisk final : public SpillDisk {
       }
       return !disk_.is_full;
     }
-    bool read(uint64_t address, std::span<char> out) override {
-      for (size_t at = 0; at < out.size(); ++at) {
+    Range read(uint64_t address, uint64_t bytes) override {
+      const auto [copy, is_new] = copies_.try_emplace({address, bytes}, bytes, '\0');
+      for (size_t at = 0; at < bytes; ++at) {
         const auto page = disk_.pages.find((address + at) / kPage);
-        out[at] = page == disk_.pages.end() ? '\0' : page->second[(address + at) % kPage];
+        copy->second[at] = page == disk_.pages.end() ? '\0' : page->second[(address + at) % kPage];
       }
-      return true;
+      return {copy->second, is_new};
     }
+    void prefetch(uint64_t, uint64_t bytes) override { disk_.prefetched_bytes += bytes; }
     void discard(uint64_t address, uint64_t bytes) override {
       EXPECT_TRUE(address % kPage == 0 && bytes % kPage == 0);
       disk_.under_way_.emplace_back(address, [this, address, bytes] { erase(address, bytes); });
@@ -92,11 +94,15 @@ class StringDisk final : public SpillDisk {
 
    private:
     void erase(uint64_t address, uint64_t bytes) {
+      copies_.erase(copies_.lower_bound({address, 0}), copies_.lower_bound({address + bytes, 0}));
       disk_.pages.erase(disk_.pages.lower_bound(address / kPage),
                         disk_.pages.lower_bound((address + bytes) / kPage));
     }
 
     StringDisk& disk_;
+    // The ranges that were read, by address and size. Only the first read of one counts as
+    // blocking.
+    std::map<std::pair<uint64_t, uint64_t>, std::string> copies_;
   };
 
   SpillBudget budget_;

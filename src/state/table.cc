@@ -15,6 +15,7 @@ namespace {
 
 constexpr char kAbsent = 0;
 constexpr char kPresent = 1;
+constexpr char kCold = 2;
 // A snapshot is written in pieces, one per call of TableSnapshotSource::next(). This limits the
 // keys that one call visits. The byte limit alone does not bound the time, because keys added since
 // freeze() are skipped without producing bytes.
@@ -48,7 +49,13 @@ class Table::TableSnapshotSource final : public SnapshotSource {
  public:
   TableSnapshotSource(Table& table, std::string header)
       : table_(table), header_(std::move(header)) {}
-  ~TableSnapshotSource() override { table_.snapshot_.reset(); }
+  ~TableSnapshotSource() override {
+    const Table& old_versions = *table_.snapshot_->old_versions;
+    for (Cursor at = old_versions.first(); table_.has_spilled() && at.valid(); at.next()) {
+      release_if_cold(at.record());
+    }
+    table_.snapshot_.reset();
+  }
 
   bool next(size_t bytes_target, std::string& out) override {
     if (ended_) {
@@ -62,7 +69,9 @@ class Table::TableSnapshotSource final : public SnapshotSource {
       live.next();
     }
     Cursor old_version = snapshot.old_versions->first();
-    for (size_t steps = 0; steps < kKeysPerPieceMax && out.size() < end; ++steps) {
+    const BlockingReadLimit read_limit(table_);
+    for (size_t steps = 0;
+         steps < kKeysPerPieceMax && out.size() < end && !table_.is_read_limit_reached(); ++steps) {
       skip_new_keys(live);
       if (!live.valid() && !old_version.valid()) {
         finish(out);
@@ -70,11 +79,35 @@ class Table::TableSnapshotSource final : public SnapshotSource {
       }
       write_next_key(live, old_version, out);
     }
+    if (table_.has_spilled()) {
+      prefetch_cold_records(live, bytes_target);
+    }
     drop_written_old_versions(snapshot);
     return !ended_;
   }
 
  private:
+  // Starts the reads for the next piece, so that they overlap with each other and with its pause.
+  void prefetch_cold_records(Cursor at, size_t bytes_target) const {
+    size_t bytes = 0;
+    uint64_t reads = 0;
+    for (size_t steps = 0; at.valid() && steps < kKeysPerPieceMax && bytes < bytes_target &&
+                           reads < kBlockingReadsMax;
+         ++steps, at.at_.next()) {
+      const Ref ref = at.at_.ref();
+      bytes += at.record_bytes();
+      if (table_.is_cold_at(ref) && table_.cold_->prefetch(table_.stub_at(ref))) {
+        ++reads;
+      }
+    }
+  }
+
+  void release_if_cold(std::string_view old_version) {
+    if (old_version.front() == kCold) {
+      table_.cold_->remove(ColdStub::of(old_version.substr(1)));
+    }
+  }
+
   void skip_new_keys(Cursor& live) const {
     while (live.valid() && !table_.snapshot_->may_contain(live.key())) {
       const auto next_byte = static_cast<char>(live.key().front() + 1);
@@ -97,6 +130,8 @@ class Table::TableSnapshotSource final : public SnapshotSource {
       write(key, live.record(), out);
     } else if (old_version.record().front() == kPresent) {
       write(key, old_version.record().substr(1), out);
+    } else if (old_version.record().front() == kCold) {
+      write(key, table_.cold_->read(ColdStub::of(old_version.record().substr(1))), out);
     }
     snapshot.cursor.assign(key);
     snapshot.has_cursor = true;
@@ -131,10 +166,11 @@ class Table::TableSnapshotSource final : public SnapshotSource {
     ended_ = true;
   }
 
-  static void drop_written_old_versions(SnapshotState& snapshot) {
+  void drop_written_old_versions(SnapshotState& snapshot) {
     for (Cursor first = snapshot.old_versions->first();
          first.valid() && snapshot.has_cursor && first.key() <= snapshot.cursor;
          first = snapshot.old_versions->first()) {
+      release_if_cold(first.record());
       snapshot.old_versions->erase(std::string(first.key()));
     }
   }
@@ -273,12 +309,19 @@ Ref Table::flush_buffered_record() {
 }
 
 void Table::discard_record(Ref ref, uint64_t key_hash) {
+  if (is_cold_at(ref)) [[unlikely]] {
+    const ColdStub stub = stub_at(ref);
+    bytes_ -= stub.record_bytes;
+    digest_ -= stub.digest;
+    return cold_->remove(stub);
+  }
   const std::string_view old = record_at(ref);
   bytes_ -= old.size();
   if (ref == buffered_ref_) {
     buffered_ref_ = Slab::kNone;
   } else {
     digest_ -= digest_of_blocks(key_hash, old);
+    spill_stats_.spillable_bytes -= spillable_size(entries_.key(ref), old);
   }
 }
 
@@ -300,7 +343,9 @@ Ref Table::add_entry(const LookupHint& hint, const RecordParts& record) {
   if (is_hashed(hint.key_)) {
     hash_index_.insert(hint.hash_, ref);
   }
-  digest_ += digest_of(hint.key_, entries_.record(ref));
+  const std::string_view stored = entries_.record(ref);
+  digest_ += digest_of(hint.key_, stored);
+  count_spillable(hint.key_, stored);
   bytes_ += hint.key_.size() + record.size();
   return ref;
 }
@@ -313,7 +358,9 @@ Ref Table::replace(const LookupHint& hint, const RecordParts& record) {
     ref = entries_.make(hint.key_, record);
     move_entry(hint, ref);
   }
-  digest_ += digest_of_blocks(key_hash, entries_.record(ref));
+  const std::string_view stored = entries_.record(ref);
+  digest_ += digest_of_blocks(key_hash, stored);
+  count_spillable(entries_.key(ref), stored);  // `hint.key_` may point into the old entry
   bytes_ += record.size();
   return ref;
 }
@@ -323,6 +370,12 @@ void Table::patch(LookupHint& hint, const RecordPatch& change) {
   if (hint.path_.found == buffered_ref_) {
     hint.path_.found = flush_buffered_record();
   }
+  if (snapshot_ != nullptr) {
+    preserve_for_snapshot(hint);
+  }
+  if (is_cold_at(hint.path_.found)) [[unlikely]] {
+    hint.path_.found = replace(hint, {record(hint), {}});
+  }
   const std::string_view old = record(hint);
   const size_t end = change.offset + change.bytes.size();
   ASSERT(end <= change.record_bytes && change.record_bytes <= kRecordBytesMax);
@@ -330,9 +383,6 @@ void Table::patch(LookupHint& hint, const RecordPatch& change) {
   const size_t first = std::min(change.offset, old.size());
   const size_t last = resizes ? std::max(old.size(), change.record_bytes) : end;
   record_steps_ += kChangeSteps + steps_for(hint.key_.size() + last - first);
-  if (snapshot_ != nullptr) {
-    preserve_for_snapshot(hint);
-  }
   if (journal_ != nullptr) {
     ASSERT(change.record_bytes >= old.size());
     journal_->add_patch(hint.key_, {first, old.substr(first, end - first), old.size()});
@@ -340,6 +390,7 @@ void Table::patch(LookupHint& hint, const RecordPatch& change) {
   const uint64_t key_hash = hash64(hint.key_);
   digest_ -= digest_of_blocks(key_hash, old, first, last);
   bytes_ += change.record_bytes - old.size();
+  spill_stats_.spillable_bytes -= spillable_size(hint.key_, old);
   Ref& ref = hint.path_.found;
   if (const Ref resized = resizes ? entries_.resize(ref, change.record_bytes) : ref;
       resized != ref) {
@@ -348,6 +399,7 @@ void Table::patch(LookupHint& hint, const RecordPatch& change) {
   }
   entries_.overwrite(ref, change.offset, change.bytes);
   digest_ += digest_of_blocks(key_hash, entries_.record(ref), first, last);
+  spill_stats_.spillable_bytes += spillable_size(hint.key_, entries_.record(ref));
 }
 
 // Points the indexes to a new entry with the same key, and frees the old entry.
@@ -379,7 +431,7 @@ void Table::erase(const LookupHint& hint) {
 }
 
 void Table::remove_entry(const LookupHint& hint) {
-  begin_change(hint, record(hint).size());
+  begin_change(hint, record_bytes(hint));
   discard_record(hint.path_.found, hash64(hint.key_));
   bytes_ -= hint.key_.size();
   if (is_hashed(hint.key_)) {
@@ -406,6 +458,11 @@ bool Table::erase(std::string_view key) {
   if (old_version.found()) {
     return;
   }
+  if (hint.found() && is_cold_at(hint.path_.found)) {
+    const ColdStub stub = stub_at(hint.path_.found);
+    cold_->retain(stub);
+    return snapshot_->old_versions->put(old_version, {{&kCold, 1}, stub.view()});
+  }
   const std::string_view presence_tag(hint.found() ? &kPresent : &kAbsent, 1);
   snapshot_->old_versions->put(old_version,
                                {presence_tag, hint.found() ? record(hint) : std::string_view()});
@@ -416,6 +473,10 @@ void Table::clear() {
   ordered_index_.clear();
   hash_index_.clear();
   entries_.clear();
+  cold_.reset();
+  spill_stats_ = {.written_bytes = spill_stats_.written_bytes};
+  spill_hand_ = 0;
+  kept_bytes_in_round_ = 0;
   bytes_ = 0;
   digest_ = 0;
   buffered_ref_ = Slab::kNone;
@@ -433,6 +494,78 @@ void Table::compact() {
   });
 }
 
+void Table::enable_spilling(SpillDisk& disk, const SpillPolicy& policy) {
+  ASSERT(size() == 0);
+  spill_disk_ = &disk;
+  spill_policy_ = &policy;
+  spilled_record_bytes_min_ = disk.table_budget().record_bytes_min;
+}
+
+inline void Table::count_spillable(std::string_view key, std::string_view record) {
+  if (const size_t bytes = spillable_size(key, record); bytes != 0) {
+    spill_stats_.spillable_bytes += bytes;
+    spill_stats_.written_bytes += bytes;
+  }
+}
+
+bool Table::spill(uint64_t bytes) {
+  ASSERT(spill_disk_ != nullptr && journal_ == nullptr);
+  if (cold_ == nullptr) {
+    cold_ = std::make_unique<ColdRecords>(*spill_disk_);
+  }
+  ++hashed_version_;
+  flush_buffered_record();
+  // Visiting an entry costs about as much as spilling 64 bytes.
+  uint64_t visits_left = 16 * 1024 + bytes / 64;
+  for (uint64_t spilled = 0; spilled < bytes && visits_left > 0;) {
+    const std::vector<Ref> refs = entries_.entries_from(spill_hand_, spilled_record_bytes_min_);
+    if (refs.empty()) {
+      spill_hand_ = 0;
+      spill_stats_.kept_bytes = std::exchange(kept_bytes_in_round_, 0);
+      return true;
+    }
+    visits_left -= std::min<uint64_t>(visits_left, refs.size());
+    for (auto ref = refs.begin(); ref != refs.end() && spilled < bytes; ++ref) {
+      spilled += spill_entry(*ref);
+      spill_hand_ = *ref + 1;
+    }
+  }
+  return false;
+}
+
+size_t Table::spill_entry(Ref ref) {
+  const std::string_view key = entries_.key(ref);
+  const std::string_view record = entries_.record(ref);
+  const size_t bytes = entries_.is_cold(ref) ? 0 : spillable_size(key, record);
+  if (bytes == 0) {
+    return 0;
+  }
+  switch (spill_policy_->decide(key)) {
+    case SpillPolicy::Decision::kSpill: break;
+    case SpillPolicy::Decision::kKeep: kept_bytes_in_round_ += bytes; return 0;
+    case SpillPolicy::Decision::kUndecided: return 0;
+  }
+  const ColdStub stub = cold_->add(record, digest_of(key, record));
+  const std::string_view head = record.substr(0, spill_policy_->head_bytes(key, record));
+  const Ref cold_ref = entries_.make(key, {stub.view(), head});
+  entries_.mark_cold(cold_ref);
+  move_entry(hint_of(key, ref), cold_ref);
+  spill_stats_.spillable_bytes -= bytes;
+  return bytes;
+}
+
+RecordHead Table::cold_head_at(Ref ref) const {
+  const std::string_view head = entries_.record(ref).substr(sizeof(ColdStub));
+  return {head, stub_at(ref).record_bytes - head.size()};
+}
+
+void Table::collect_cold_garbage() {
+  if (has_cold_garbage()) {
+    ++hashed_version_;
+    cold_->collect_garbage();
+  }
+}
+
 size_t Table::memory_bytes() const {
   return used_bytes() + entries_.unused_bytes() +
          (snapshot_ == nullptr ? 0 : snapshot_->old_versions->memory_bytes());
@@ -440,7 +573,7 @@ size_t Table::memory_bytes() const {
 
 size_t Table::used_bytes() const {
   return entries_.memory_bytes() - entries_.unused_bytes() + hash_index_.memory_bytes() +
-         ordered_index_.memory_bytes();
+         ordered_index_.memory_bytes() + (has_spilled() ? cold_->memory_bytes() : 0);
 }
 
 std::unique_ptr<SnapshotSource> Table::freeze(std::string header) {
@@ -577,13 +710,21 @@ void Table::check_invariants() const {
   size_t hashed = 0;
   uint64_t digest_sum = 0;
   uint64_t bytes = 0;
+  uint64_t spillable_bytes = 0;
   for (Cursor cursor = first(); cursor.valid(); cursor.next()) {
     ASSERT(locate(cursor.key()).found());
     if (is_hashed(cursor.key())) {
       ++hashed;
     }
     digest_sum += digest_of(cursor.key(), cursor.record());
-    bytes += cursor.key().size() + cursor.record().size();
+    bytes += cursor.key().size() + cursor.record_bytes();
+    if (const Ref ref = cursor.at_.ref(); ref != buffered_ref_ && !entries_.is_cold(ref)) {
+      spillable_bytes += spillable_size(cursor.key(), cursor.record());
+    }
+  }
+  ASSERT(spillable_bytes == spill_stats_.spillable_bytes);
+  if (has_spilled()) {
+    cold_->check_invariants();
   }
   ASSERT(hashed == hash_index_.size() && digest_sum == digest() && bytes == bytes_);
 }

@@ -9,7 +9,8 @@
 //     that the snapshot has not reached is changed, its old record is saved in a side table;
 //   - the digest is updated with each change and does not depend on the order of the changes;
 //   - a part of a record can be changed at a cost that does not depend on the rest (patch());
-//   - a record that is rewritten many times in a row is stored and hashed once (put_buffered()).
+//   - a record that is rewritten many times in a row is stored and hashed once (put_buffered());
+//   - large records can move to disk (spill()). Only the time that a call takes shows that.
 //
 // Invariants:
 //   1. digest() is the sum of one hash for each block of each record; 0 for an empty table.
@@ -18,6 +19,7 @@
 //      state (its record, or "absent"). Keys above the snapshot's largest key with the same first
 //      byte are exempt, so appending to a queue or filling a new set adds nothing to the side
 //      table.
+//   4. A cold record is never changed in place. Each change makes the record hot again.
 //
 // Snapshot format (the "image"): the state machine's own header, if any; per entry (key length + 1)
 // varint, record length varint, key, record; at the end 0 varint, the count varint, the digest u64.
@@ -35,6 +37,7 @@
 
 #include "base/codec.h"
 #include "base/status.h"
+#include "state/cold_records.h"
 #include "state/hash_index.h"
 #include "state/machine.h"
 #include "state/namespaces.h"
@@ -49,6 +52,26 @@ struct RecordPatch {
   size_t offset;
   std::string_view bytes;
   size_t record_bytes;
+};
+
+// The part of a record that is in memory. That is the whole record, unless the record is cold.
+struct RecordHead {
+  std::string_view bytes;
+  size_t cold_bytes = 0;  // the size of the rest
+  [[nodiscard]] size_t record_bytes() const { return bytes.size() + cold_bytes; }
+};
+
+// Tells a Table which of its records may move to disk.
+class SpillPolicy {
+ public:
+  enum class Decision : uint8_t { kSpill, kKeep, kUndecided };
+  virtual ~SpillPolicy() = default;
+  // True if records of this kind are worth spilling. The result must depend only on the arguments.
+  [[nodiscard]] virtual bool is_spillable(std::string_view key, std::string_view record) const = 0;
+  // Decides whether a spillable record moves to disk now.
+  [[nodiscard]] virtual Decision decide(std::string_view key) const = 0;
+  // Returns how many bytes at the start of a spillable record stay in memory.
+  [[nodiscard]] virtual size_t head_bytes(std::string_view key, std::string_view record) const = 0;
 };
 
 // UndoJournal: an undo log. It holds the old records of a Table in the order of the changes.
@@ -146,6 +169,11 @@ class Table {
   // REQUIRES: place.found(). The result is valid until the table changes.
   [[nodiscard]] std::string_view record(const LookupHint& hint) const;
   [[nodiscard]] std::optional<std::string_view> find(std::string_view key) const;
+  // Unlike record() and find(), these never read from the disk. REQUIRES: hint.found().
+  [[nodiscard]] RecordHead head(const LookupHint& hint) const { return head_at(hint.path_.found); }
+  [[nodiscard]] size_t record_bytes(const LookupHint& hint) const {
+    return head(hint).record_bytes();
+  }
 
   // Inserts or replaces a record. `record` must not point into the table.
   void put(const LookupHint& hint, const RecordParts& record);
@@ -169,6 +197,49 @@ class Table {
   [[nodiscard]] bool wants_compaction() const { return entries_.wants_compaction(); }
   void compact();
 
+  // ---- cold records -----------------------------------------------------------------------------
+  // Allows spill(). REQUIRES: the table is empty, and both arguments outlive it.
+  void enable_spilling(SpillDisk& disk, const SpillPolicy& policy);
+  // Moves about `bytes` of records to disk, or fewer if it cannot find them quickly. A clock hand
+  // passes over the entries in the order of their allocation, so old records leave first. Returns
+  // true if the hand has completed a round. Invalidates everything that compact() does.
+  // REQUIRES: !has_journal().
+  bool spill(uint64_t bytes);
+  // Frees the disk space of the cold records that were replaced or erased, and invalidates all
+  // views of cold records.
+  [[nodiscard]] bool has_cold_garbage() const { return cold_ != nullptr && cold_->has_garbage(); }
+  void collect_cold_garbage();
+  // True from the first spill() until clear().
+  [[nodiscard]] bool has_spilled() const { return cold_ != nullptr; }
+  [[nodiscard]] uint64_t spilled_bytes() const { return has_spilled() ? cold_->file_bytes() : 0; }
+  struct SpillStats {
+    uint64_t spillable_bytes = 0;  // the records in memory that SpillPolicy::is_spillable() accepts
+    uint64_t written_bytes = 0;    // a running total of such records
+    uint64_t kept_bytes = 0;       // those that the policy has kept during the last round
+  };
+  [[nodiscard]] const SpillStats& spill_stats() const { return spill_stats_; }
+
+  // A read cannot yield to the event loop, so it must not wait for the disk many times. While a
+  // BlockingReadLimit exists, is_read_limit_reached() tells the reader when to give up. Its next
+  // attempt finds the records so far in the page cache, and gets further.
+  class BlockingReadLimit {
+   public:
+    explicit BlockingReadLimit(const Table& table) : table_(table) {
+      if (table.has_spilled()) {
+        table.blocking_reads_end_ = table.cold_->blocking_reads() + kBlockingReadsMax;
+      }
+    }
+    ~BlockingReadLimit() { table_.blocking_reads_end_ = UINT64_MAX; }
+    BlockingReadLimit(const BlockingReadLimit&) = delete;
+    BlockingReadLimit& operator=(const BlockingReadLimit&) = delete;
+
+   private:
+    const Table& table_;
+  };
+  [[nodiscard]] bool is_read_limit_reached() const {
+    return has_spilled() && cold_->blocking_reads() >= blocking_reads_end_;
+  }
+
   // Iterates in key order. Any change of the table invalidates the cursor.
   class Cursor {
    public:
@@ -176,6 +247,8 @@ class Table {
     [[nodiscard]] bool valid() const { return at_.valid(); }
     [[nodiscard]] std::string_view key() const { return table_->entries_.key(at_.ref()); }
     [[nodiscard]] std::string_view record() const { return table_->record_at(at_.ref()); }
+    [[nodiscard]] RecordHead head() const { return table_->head_at(at_.ref()); }
+    [[nodiscard]] size_t record_bytes() const { return head().record_bytes(); }
     void next() {
       ++table_->work_;
       table_->entries_.prefetch(at_.ref_ahead());
@@ -226,6 +299,7 @@ class Table {
   // Turns on undo logging: from now on, each change first saves the old record in `journal`. Pass
   // null to turn undo logging off.
   void set_journal(UndoJournal* journal) { journal_ = journal; }
+  [[nodiscard]] bool has_journal() const { return journal_ != nullptr; }
 
   [[nodiscard]] size_t size() const { return ordered_index_.size(); }
   // The size of keys and records without overhead; the same on every replica.
@@ -276,11 +350,15 @@ class Table {
  private:
   static constexpr uint64_t kLookupSteps = 3;
   static constexpr uint64_t kChangeSteps = 8;
+  // The number of times that a read, or a piece of a snapshot, may wait for the disk. A network
+  // disk needs about a millisecond each time.
+  static constexpr uint64_t kBlockingReadsMax = 16;
 
   class TableSnapshotSource;
   // The state of a snapshot in progress. The snapshot must show the table as it was at freeze(). So
   // if a key changes before the snapshot has reached it, `old_versions` saves its old state: the
-  // byte 1 followed by the old record, or the byte 0 if the key did not exist.
+  // byte 1 followed by the old record, the byte 2 followed by the stub of a cold record, or the
+  // byte 0 if the key did not exist.
   struct SnapshotState {
     // Returns false if the key is certainly newer than the snapshot.
     [[nodiscard]] bool may_contain(std::string_view key) const {
@@ -315,8 +393,36 @@ class Table {
     if (ref == buffered_ref_) {
       return buffered_record_;
     }
+    if (entries_.is_cold(ref)) [[unlikely]] {
+      return cold_->read(stub_at(ref));
+    }
     return entries_.record(ref);
   }
+  [[nodiscard]] RecordHead head_at(Ref ref) const {
+    if (ref == buffered_ref_) {
+      return {buffered_record_};
+    }
+    if (entries_.is_cold(ref)) [[unlikely]] {
+      return cold_head_at(ref);
+    }
+    return {entries_.record(ref)};
+  }
+  // The entry of an open record may still have its old stub.
+  [[nodiscard]] bool is_cold_at(Ref ref) const {
+    return entries_.is_cold(ref) && ref != buffered_ref_;
+  }
+  [[nodiscard]] ColdStub stub_at(Ref ref) const { return ColdStub::of(entries_.record(ref)); }
+  [[nodiscard]] RecordHead cold_head_at(Ref ref) const;
+  // Returns the size of a record in memory if it is spillable, and otherwise zero.
+  [[nodiscard]] size_t spillable_size(std::string_view key, std::string_view record) const {
+    if (record.size() < spilled_record_bytes_min_ || !spill_policy_->is_spillable(key, record)) {
+      return 0;
+    }
+    return record.size();
+  }
+  void count_spillable(std::string_view key, std::string_view record);
+  // Returns the number of bytes that it has moved to disk.
+  size_t spill_entry(Ref ref);
   void preserve_for_snapshot(const LookupHint& hint);
   [[nodiscard]] LookupHint hint_of(std::string_view key, Ref found) const;
   void begin_change(const LookupHint& hint, size_t record_bytes);
@@ -349,6 +455,14 @@ class Table {
   mutable uint64_t record_steps_ = 0;  // for the records that find() returned, and for changes
   std::unique_ptr<SnapshotState> snapshot_;
   UndoJournal* journal_ = nullptr;
+  size_t spilled_record_bytes_min_ = SIZE_MAX;
+  std::unique_ptr<ColdRecords> cold_;                 // null until the first spill()
+  mutable uint64_t blocking_reads_end_ = UINT64_MAX;  // see BlockingReadLimit
+  SpillDisk* spill_disk_ = nullptr;
+  const SpillPolicy* spill_policy_ = nullptr;
+  SpillStats spill_stats_;
+  Ref spill_hand_ = 0;                // the next entry that spill() visits
+  uint64_t kept_bytes_in_round_ = 0;  // becomes SpillStats::kept_bytes
   RestoreState restore_;
 };
 

@@ -22,6 +22,7 @@ FOUNDATIONS = {
     ("kv", "src/server/default_keyspace_binder."): "it tells the API of keys where they are",
     ("kv", "src/server/long_command_monitor."): "only Redis commands can run for long",
     ("kv", "src/server/memory_monitor."): "keys are the only data that a node may evict",
+    ("kv", "src/server/spill_monitor."): "only the values of keys spill under the memory limit",
     ("kv", "src/server/cache_service_host."): "a cache region holds the keys of a keyspace",
     ("kv", "src/server/resp_"): "a command of Redis is a transaction on keys",
     ("kv", "src/server/console/sampler."): "the same",

@@ -31,8 +31,9 @@ void add_queues(const SimulationPlan&, state::SpillDisk& disk, state::Registry& 
                [options] { return state::make_machine_adapter<service::queue::State>(options); });
 }
 
-void add_kv(const SimulationPlan& plan, state::SpillDisk&, state::Registry& registry) {
+void add_kv(const SimulationPlan& plan, state::SpillDisk& disk, state::Registry& registry) {
   kv::State::Options options;
+  options.disk = &disk;
   options.cleanup_batch_size = plan.cleanup_batch_size;
   options.make_interpreter = redis::make_lua;
   registry.add(state::ServiceId::kKv,

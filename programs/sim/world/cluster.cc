@@ -30,6 +30,17 @@ Cluster::Cluster(World& world, const SimulationPlan& plan, ServiceDefinitions se
   }
 }
 
+// Each process keeps all values in memory, none, or some, so the replicas of a group always differ.
+void Cluster::choose_spill_threshold(state::TableSpillBudget& budget) {
+  constexpr uint64_t kThresholdBytesMax = 256 * 1024;
+  const uint64_t thresholds[] = {UINT64_MAX, 0, 0, prng_.below(kThresholdBytesMax)};
+  budget.include_small_records();
+  budget.target_bytes = thresholds[prng_.below(std::size(thresholds))];
+  if (prng_.bernoulli(1, 2)) {
+    budget.bytes_max = budget.target_bytes;
+  }
+}
+
 void Cluster::add_services(state::Registry& registry, bool is_newer_release,
                            state::SpillDisk& disk) const {
   registry.add(kRegisterServiceId, [is_newer_release]() -> std::unique_ptr<state::AnyMachine> {
@@ -161,6 +172,9 @@ bool Cluster::start(NodeId id) {
   host.runs_newer_release = plan_.mixed_releases != 0 && host.wants_newer_release;
   host.has_run_newer_release = host.has_run_newer_release || host.runs_newer_release;
   process->spill = std::make_unique<node::SpillFiles>(*process->disk, 0);
+  if (plan_.redis_clients + plan_.kv_clients != 0) {
+    choose_spill_threshold(process->spill->table_budget());
+  }
   process->registry =
       state::Registry(host.runs_newer_release ? kNewerFormatLevel : state::kFormatLevel);
   add_services(process->registry, host.runs_newer_release || plan_.mixed_releases == 0,
@@ -268,6 +282,9 @@ void Cluster::kill_process(NodeId id, CrashKind crash_kind) {
   collect_counters(*host.process->node);
   if (host.process->spill->budget().file_bytes != 0) {
     world_.count("ended_with_spill");
+  }
+  if (host.process->spill->table_budget().blocks.reads != 0) {
+    world_.count("cold_values_read");
   }
   if (const Status& damage = host.process->spill->read_error(); !damage.ok()) {
     first_violation_ =

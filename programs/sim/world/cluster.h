@@ -227,6 +227,7 @@ class Cluster {
   Machine& machine(NodeId id) { return *machines_.at(id.value() - 1); }
   [[nodiscard]] const Machine& machine(NodeId id) const { return *machines_.at(id.value() - 1); }
   [[nodiscard]] node::Options options_of(NodeId id, uint64_t start_number) const;
+  void choose_spill_threshold(state::TableSpillBudget& budget);
   void add_services(state::Registry& registry, bool is_newer_release, state::SpillDisk& disk) const;
   void add_machine();
   void init_process(NodeId id, Process& process);

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <deque>
+#include <map>
 
 #include "base/hash.h"
 #include "base/lifetime.h"
@@ -37,6 +38,28 @@ std::string normalize_path(const std::string& path) {
 
 }  // namespace
 
+// ---- Mapping ------------------------------------------------------------------------------------
+
+// The content of a file moves in memory as it grows, so each range that is loaded gets a copy.
+// These copies stand for the page cache: only the first load of a range counts as blocking.
+class Mapping final : public env::Mapping {
+ public:
+  explicit Mapping(std::shared_ptr<const std::string> content) : content_(std::move(content)) {}
+
+  [[nodiscard]] Result<Range> load(uint64_t offset, uint64_t bytes) override {
+    if (offset + bytes > content_->size()) {
+      return input_output_error();
+    }
+    const auto [copy, is_new] = copies_.try_emplace({offset, bytes}, bytes, '\0');
+    content_->copy(copy->second.data(), bytes, offset);
+    return Range{copy->second, is_new};
+  }
+
+ private:
+  const std::shared_ptr<const std::string> content_;
+  std::map<std::pair<uint64_t, uint64_t>, std::string> copies_;  // by offset and size
+};
+
 // ---- File ---------------------------------------------------------------------------------------
 
 class File : public env::File {
@@ -66,6 +89,11 @@ class File : public env::File {
 
   void write(uint64_t offset, std::vector<std::string_view> buffers, env::SyncMode sync,
              WriteDone done) override;
+
+  [[nodiscard]] Result<std::unique_ptr<env::Mapping>> map(uint64_t) override {
+    return std::unique_ptr<env::Mapping>(
+        std::make_unique<Mapping>(std::shared_ptr<const std::string>(inode_, &inode_->visible)));
+  }
 
   [[nodiscard]] Status write_blocking(uint64_t offset, std::string_view bytes) override {
     if (!image_.begin_operation()) {

@@ -70,8 +70,10 @@ kv::State::Options machine_options(LargeReplyStore* large_replies) {
 
 }  // namespace
 
-std::unique_ptr<AnyMachine> make_machine(LargeReplyStore* large_replies) {
-  return make_machine_adapter<kv::State>(machine_options(large_replies));
+std::unique_ptr<AnyMachine> make_machine(LargeReplyStore* large_replies, SpillDisk* disk) {
+  kv::State::Options options = machine_options(large_replies);
+  options.disk = disk;
+  return make_machine_adapter<kv::State>(options);
 }
 
 state::VolatileRules make_volatile_rules(LargeReplyStore* large_replies) {
@@ -85,7 +87,7 @@ ServiceInfo describe_kv() {
                    .title = "Keys and values",
                    .description = "read and write keys",
                    .console_path = "keys"},
-          .make = [](SpillDisk*) { return make_machine(nullptr); },
+          .make = [](SpillDisk* disk) { return make_machine(nullptr, disk); },
           .report_objects = report_keyspaces,
           .console_summary = [](const AnyMachine& machine, Stamp) -> ConsoleSummary {
             const kv::State& state = *machine_cast<kv::State>(&machine);

@@ -11,8 +11,9 @@ namespace quorate::kv {
 class LargeReplyStore;
 
 [[nodiscard]] ServiceInfo describe_kv();
-// Creates a state machine that can run scripts. `large_replies` may be null.
-[[nodiscard]] std::unique_ptr<state::AnyMachine> make_machine(LargeReplyStore* large_replies);
+// Creates a state machine that can run scripts. Both arguments may be null.
+[[nodiscard]] std::unique_ptr<state::AnyMachine> make_machine(LargeReplyStore* large_replies,
+                                                              state::SpillDisk* disk);
 [[nodiscard]] state::VolatileRules make_volatile_rules(LargeReplyStore* large_replies);
 
 }  // namespace quorate::kv

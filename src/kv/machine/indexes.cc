@@ -229,7 +229,7 @@ bool SecondaryIndexes::is_value_taken(KeyspaceId keyspace, const std::string& pr
     charge(entry.key());
     const std::string_view other = entry.key().substr(prefix.size());
     if (other != key && other.size() <= limits::kKeyBytesMax &&
-        live_record(table_, {keyspace, RecordKind::kKey, other}, at).item.found()) {
+        live_head(table_, {keyspace, RecordKind::kKey, other}, at).item.found()) {
       return true;
     }
   }
@@ -403,6 +403,9 @@ bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64
     }
     index.record.cursor = next.key().substr(begin.prefix().size());
     std::string decompressed;
+    if (next.head().cold_bytes != 0 && yielder_ != nullptr) {
+      (void)yielder_->maybe_yield();
+    }
     const Item item = item_with_value(key_record_of(next.record()), decompressed);
     steps_left -= std::min(steps_left, 1 + item.value_bytes / kBytesPerStep);
     const IndexedValues values = indexed_values(

@@ -177,7 +177,7 @@ Status KeyCommandExecutor::check_work(const PutMany& command, Stamp at) const {
   for (const PutMany::Item& item : command.items) {
     const auto [size, is_first] = sizes.try_emplace(item.key);
     if (is_first) {
-      size->second = keys_.read(command.keyspace, item.key, at).logical_bytes;
+      size->second = keys_.read(command.keyspace, item.key, at, false).logical_bytes;
     }
     const uint64_t bytes = item.value.size();
     work += bytes * (bytes >= kLargeItemBytes ? kLargeValueWorkPerByte : 1) +
@@ -296,7 +296,8 @@ std::string fence_watermark_key(KeyspaceId keyspace, const Fence& fence) {
 // ---- compares -----------------------------------------------------------------------------------
 
 bool compare_holds(const KeyStore& keys, const Compare& compare, KeyspaceId keyspace, Stamp at) {
-  const KeyRecord record = keys.read(keyspace, compare.key, at);
+  const KeyRecord record =
+      keys.read(keyspace, compare.key, at, compare.property == Compare::Property::kValue);
   const Item& item = record.item;
   switch (compare.property) {
     case Compare::Property::kVersion:

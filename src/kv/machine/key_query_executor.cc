@@ -14,6 +14,15 @@ namespace {
 constexpr size_t kItemOverheadBytes = 32;     // estimated size of an item's numeric fields
 constexpr size_t kDecompressedValuesMax = 1;  // earlier decompressed values that get() keeps valid
 
+// No client sees this error, because the query is repeated; see AnyMachine::try_query().
+Status check_read_limit(const Table& table) {
+  return table.is_read_limit_reached() ? Status(Reason::kOverloaded) : Status();
+}
+
+KeyRecord record_at(const Table::Cursor& at, bool with_value) {
+  return with_value ? key_record_of(at.record()) : key_head_of(at.head());
+}
+
 }  // namespace
 
 Item KeyQueryExecutor::to_item(const KeyRecord& record, bool with_value) const {
@@ -36,7 +45,7 @@ Item KeyQueryExecutor::get(KeyspaceId keyspace, std::string_view key, Stamp now)
 }
 
 Item KeyQueryExecutor::get_keeping_earlier_values(const Get& query, Stamp now) const {
-  return to_item(keys_.read(query.keyspace, query.key, now), query.with_value);
+  return to_item(keys_.read(query.keyspace, query.key, now, query.with_value), query.with_value);
 }
 
 Answer KeyQueryExecutor::answer(const Get& query, Stamp now) const {
@@ -55,7 +64,8 @@ Answer KeyQueryExecutor::answer(const GetMany& query, Stamp now) const {
   answer.items.reserve(query.keys.size());
   size_t bytes = 0;
   for (const std::string_view key : query.keys) {
-    const KeyRecord record = keys_.read(query.keyspace, key, now);
+    RETURN_IF_ERROR(check_read_limit(keys_.table()));
+    const KeyRecord record = keys_.read(query.keyspace, key, now, query.with_values);
     bytes += (query.with_values && !record.item.is_collection() ? record.item.value_bytes : 0) +
              kItemOverheadBytes;
     if (bytes > limits::kRequestBytesMax) {
@@ -89,7 +99,7 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
     const Table::Cursor random_entry =
         keys_.table().random_between(begin.view(), limit_key, scan.random_key_seed + attempt);
     const KeyRecord record =
-        random_entry.valid() ? key_record_of(random_entry.record()) : KeyRecord();
+        random_entry.valid() ? record_at(random_entry, scan.with_values) : KeyRecord();
     if (record.item.found() && keys_.is_live(scan.keyspace, record.item, now)) {
       page.items.push_back(to_item(record, scan.with_values));
       page.items.back().key = random_entry.key().substr(begin.prefix().size());
@@ -106,7 +116,8 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
     }
     ++scanned;
     page.resume = at.key().substr(begin.prefix().size());
-    const KeyRecord record = key_record_of(at.record());
+    RETURN_IF_ERROR(check_read_limit(keys_.table()));
+    const KeyRecord record = record_at(at, scan.with_values);
     if (keys_.is_live(scan.keyspace, record.item, now)) {
       Item item = to_item(record, scan.with_values);
       item.key = page.resume;
@@ -232,7 +243,8 @@ Answer KeyQueryExecutor::answer(const Find& query, Stamp now) const {
     result.resume = at.key().substr(prefix.size());
     IndexHit hit{.sort_key = result.resume, .item = {}};
     const std::string_view key = hit.sort_key.substr(ordered_size(hit.sort_key));
-    const KeyRecord record = keys_.read(query.keyspace, key, now);
+    RETURN_IF_ERROR(check_read_limit(keys_.table()));
+    const KeyRecord record = keys_.read(query.keyspace, key, now, query.with_values);
     if (record.item.found()) {
       hit.item = to_item(record, query.with_values);
       bytes += hit.sort_key.size() + hit.item.value.size();

@@ -77,6 +77,10 @@ KeyHeader header_with_expiry(const KeyRecord& record, KeyExpiry expiry) {
   return header;
 }
 
+[[gnu::noinline]] KeyRecord read_cold_key(const Table& table, const Table::LookupHint& hint) {
+  return key_record_of(table.record(hint));
+}
+
 void update_deadline(DeadlineQueue& queue, std::string_view table_key, Stamp before, Stamp after) {
   if (before == after) {
     return;
@@ -106,6 +110,7 @@ bool KeyStore::begin_command(const ApplyContext& context) {
     return false;
   }
   level_ = context.level;
+  yielder_ = context.yielder;
   indexes_.set_yielder(context.yielder);
   sequencer_.begin_command(context.at);
   return true;
@@ -134,17 +139,24 @@ void KeyStore::prefetch(KeyspaceId keyspace, std::span<const std::string_view> n
 
 // This function and locate() are flattened so that parsing the record, which nearly every command
 // does, needs no function calls.
-[[gnu::flatten]] KeyRecord KeyStore::read(KeyspaceId keyspace, std::string_view key,
-                                          Stamp now) const {
+[[gnu::flatten]] KeyRecord KeyStore::read(KeyspaceId keyspace, std::string_view key, Stamp now,
+                                          bool with_value) const {
   if (key.size() > limits::kKeyBytesMax) {
     return {};  // no such key can exist, and TableKey would assert on the length
   }
   const TableKey table_key(keyspace, RecordKind::kKey, key);
-  const KeyRecord record = stored_record(table_, table_key);
-  if (!record.item.found() || !is_live(keyspace, record.item, now)) {
+  const Table::LookupHint hint = table_.locate(table_key.view());
+  if (!hint.found()) {
+    return {};
+  }
+  const KeyRecord record = key_head_of(table_.head(hint));
+  if (!is_live(keyspace, record.item, now)) {
     return {};
   }
   rows_.eviction().record_access(table_key.view(), now);
+  if (record.cold_bytes != 0 && with_value) [[unlikely]] {
+    return read_cold_key(table_, hint);
+  }
   return record;
 }
 
@@ -183,12 +195,33 @@ void KeyStore::find_without_cleanup(KeyHandle& handle, Stamp at) {
   if (!handle.hint.found()) {
     return false;
   }
-  const bool is_record = parse_key_record(table_.record(handle.hint), handle);
-  ASSERT(is_record);
+  decode_key_head(table_.head(handle.hint), handle);
   return true;
 }
 
+void KeyStore::read_cold_value(KeyHandle& handle) const {
+  static_cast<KeyRecord&>(handle) = read_cold_key(table_, handle.hint);
+}
+
+// A command may change thousands of cold keys, and each may wait for the disk.
+inline void KeyStore::load_if_cold(KeyHandle& handle) {
+  if (handle.cold_bytes != 0) [[unlikely]] {
+    read_cold_value(handle);
+    if (yielder_ != nullptr) {
+      (void)yielder_->maybe_yield();
+    }
+  }
+}
+
+// Watchers receive the previous value of a string that is replaced or removed.
+inline void KeyStore::load_previous_string(KeyHandle& handle) {
+  if (!handle.item.is_collection()) {
+    load_if_cold(handle);
+  }
+}
+
 void KeyStore::load_value(KeyHandle& handle) {
+  load_if_cold(handle);
   if (handle.is_compressed && handle.decompressed.empty()) {
     work_ += handle.item.value_bytes;
     handle.item = item_with_value(handle, handle.decompressed);
@@ -208,7 +241,7 @@ void KeyStore::purge_expired_keys(KeyspaceId keyspace, Stamp at) {
     uint64_t bytes = 0;
     if (const std::string_view key = expiry_queue_.first_item();
         parts_of(key).kind == RecordKind::kKey) {
-      bytes = key_record_of(*table_.find(key)).item.value_bytes;
+      bytes = key_head_of(table_.head(table_.locate(key))).item.value_bytes;
     }
     if (expire_earliest()) {
       freed += bytes;
@@ -244,8 +277,8 @@ Status KeyStore::check_write(const KeyHandle& handle, std::string_view value, St
 // ---- writing ------------------------------------------------------------------------------------
 
 inline void KeyStore::tag_if_marker(const KeyHandle& handle) {
-  if (handle.stored_value.size() == kMarkerBytes && marker_of(handle.stored_value) != Marker::kNone)
-      [[unlikely]] {
+  if (handle.stored_value.size() == kMarkerBytes && handle.cold_bytes == 0 &&
+      marker_of(handle.stored_value) != Marker::kNone) [[unlikely]] {
     change_tags_.add({marker_tag(handle.name)});
     sequencer_.bump_wake_count();
   }
@@ -280,6 +313,7 @@ void KeyStore::write(KeyHandle& handle, const redis::KeyEntry& key, bool may_com
   if (!is_string && (type == redis::Type::kStream || type != before.type)) {
     sequencer_.bump_wake_count();
   }
+  load_previous_string(handle);
   tag_if_marker(handle);
   charge_write(handle, is_string ? value.size() : collection_header.payload.size());
   const uint64_t version = before.version + 1;
@@ -369,6 +403,7 @@ void KeyStore::patch(KeyHandle& handle, redis::StringPatches patches) {
 }
 
 void KeyStore::patch_header(KeyHandle& handle, const KeyHeader& header) {
+  load_if_cold(handle);  // the table would load it too, but without yielding
   change_cost_.charge_update(handle.name.size(), 0, 0);
   table_.patch(handle.hint, {0, header.view(), header.view().size() + handle.stored_value.size()});
 }
@@ -413,6 +448,7 @@ void KeyStore::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
   }
   const redis::CollectionHeader collection_header = collection_header_of(handle);
   const bool was_string = !handle.item.is_collection();
+  load_previous_string(handle);
   tag_if_marker(handle);
   if (handle.item.type == redis::Type::kStream) {
     sequencer_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
@@ -497,7 +533,7 @@ bool KeyStore::erase_flushed(KeyspaceId database, uint64_t& items_left) {
     Table::Cursor at = table_.at_or_after(begin.view());
     for (;; at.next(), --items_left) {
       ASSERT(at.valid() && at.key().starts_with(begin.prefix()), "a flushed key is missing");
-      if (items_left == 0 || keyspaces_.is_flushed(database, key_record_of(at.record()).item)) {
+      if (items_left == 0 || keyspaces_.is_flushed(database, key_head_of(at.head()).item)) {
         break;
       }
     }
@@ -544,6 +580,7 @@ void KeyStore::touch(KeyHandle& handle, Stamp expires) {
   if (handle.has_fixed_header) {
     patch_header(handle, header);
   } else {
+    load_if_cold(handle);
     charge_write(handle, handle.logical_bytes);
     value_buffer_.assign(
         handle.stored_value);  // copy the value, since put() overwrites the old record

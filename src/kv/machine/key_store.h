@@ -53,7 +53,7 @@ inline constexpr size_t kPrefetchedKeysMax = 16;
 
 // A key that is about to be written. KeyStore::find() fills in its current record and its position
 // in the table; the record stays empty if the key is missing or has expired. If the value is
-// compressed, it reads as empty until KeyStore::load_value() has decompressed it. A handle may be
+// compressed or cold, it reads as empty until KeyStore::load_value() has loaded it. A handle may be
 // used for many lookups, which cost nothing while no key has changed.
 struct KeyHandle : KeyRecord {
   KeyHandle(KeyspaceId keyspace_id, std::string_view key_name)
@@ -103,7 +103,7 @@ class KeyStore {
   void charge_bulk_removal() { work_ += kBulkRemovalWork; }
 
   // find() looks the key up for a write, and removes it if it has expired. load_value()
-  // decompresses its value.
+  // reads its value from the disk and decompresses it, as far as needed.
   void find(KeyHandle& handle, Stamp at);
   void load_value(KeyHandle& handle);
   // Like find(), but never removes other expired keys to make room under a quota.
@@ -167,9 +167,13 @@ class KeyStore {
   // Loads the records of up to kPrefetchedKeysMax keys into the CPU cache. Names may be invalid.
   void prefetch(KeyspaceId keyspace, std::span<const std::string_view> names) const;
   // Looks a key up for a read. Returns an empty record if the key does not exist or has expired.
-  [[nodiscard]] KeyRecord read(KeyspaceId keyspace, std::string_view key, Stamp now) const;
+  // Without `with_value`, the value of a cold key is left out.
+  [[nodiscard]] KeyRecord read(KeyspaceId keyspace, std::string_view key, Stamp now,
+                               bool with_value = true) const;
   // The same for a key that may be written next. If it returns false, ignore the handle's record.
+  // The value of a cold key is left out until read_cold_value() is called.
   [[nodiscard]] bool read(KeyHandle& handle, Stamp now) const;
+  void read_cold_value(KeyHandle& handle) const;
   // False below the format level at which unacknowledged pops end with their key, and keep its TTL.
   [[nodiscard]] bool do_pops_follow_keys() const { return level_ >= kPopsFollowKeysLevel; }
   // True if a key that is in the table has neither expired nor been flushed.
@@ -248,6 +252,8 @@ class KeyStore {
   static constexpr uint8_t kPopsFollowKeysLevel = 5;
 
   [[nodiscard]] bool locate(KeyHandle& handle) const;
+  void load_if_cold(KeyHandle& handle);
+  void load_previous_string(KeyHandle& handle);
   void erase_flushed_key(KeyHandle& handle, std::string_view cursor);
   void erase_record(KeyHandle& handle);
   void drop_previous_elements(const KeyHandle& handle, const redis::CollectionHeader& current);
@@ -267,8 +273,9 @@ class KeyStore {
   KeyspaceTable& keyspaces_;
   SecondaryIndexes& indexes_;
   EventPublisher* publisher_ = nullptr;
-  Index entry_index_;  // log index of the current command
-  uint8_t level_ = 0;  // the format level of the current command
+  state::Yielder* yielder_ = nullptr;  // of the current command
+  Index entry_index_;                  // log index of the current command
+  uint8_t level_ = 0;                  // the format level of the current command
   uint64_t work_ = 0;
   ChangeCost change_cost_;
   uint64_t steps_ = 0;

@@ -288,17 +288,22 @@ struct KeyRecord {
   uint64_t collection_id = 0;  // redis::CollectionHeader::id, or 0 for a string
   bool is_compressed = false;
   bool has_fixed_header = false;
-  uint8_t window_bits = 0;              // see KeyExpiry
+  uint8_t window_bits = 0;  // see KeyExpiry
+  // If only the head of a cold record was decoded, this is the size of the rest. `item.value` is
+  // then empty, and `stored_value` has only the numbers of a collection's header. All sizes are
+  // right.
+  uint32_t cold_bytes = 0;
   Stamp field_expiry = Stamp::never();  // see redis::KeyEntry
 
   [[nodiscard]] KeyExpiry expiry() const { return {item.expires, window_bits}; }
   [[nodiscard]] Stamp expiry_queue_time() const { return expiry().expiry_queue_time(item.created); }
+  [[nodiscard]] size_t stored_bytes() const { return stored_value.size() + cold_bytes; }
   // The bytes that compression has saved.
   [[nodiscard]] int64_t saved_bytes() const {
     if (!is_compressed) {
       return 0;
     }
-    return static_cast<int64_t>(item.value_bytes - stored_value.size());
+    return static_cast<int64_t>(item.value_bytes - stored_bytes());
   }
 };
 
@@ -360,25 +365,56 @@ struct KeyRecord {
   return record;
 }
 
+// The size of the part of a key's record that stays in memory when the record moves to disk.
+[[nodiscard]] inline size_t key_head_bytes(std::string_view bytes) {
+  const KeyRecord record = key_record_of(bytes);
+  if (record.item.is_collection()) {
+    return bytes.size() - record.logical_bytes;
+  }
+  return bytes.size() - record.stored_value.size();
+}
+
+// Like key_record_of(), but never reads from the disk; see KeyRecord::cold_bytes. REQUIRES:
+// `record` is empty.
+inline void decode_key_head(const state::RecordHead& head, KeyRecord& record) {
+  const bool is_record = parse_key_record(head.bytes, record);
+  ASSERT(is_record);
+  if (head.cold_bytes != 0) [[unlikely]] {
+    record.cold_bytes = static_cast<uint32_t>(head.cold_bytes);
+    if (!record.is_compressed) {
+      record.item.value_bytes += head.cold_bytes;
+      record.logical_bytes += head.cold_bytes;
+    }
+  }
+}
+
+[[nodiscard]] inline KeyRecord key_head_of(const state::RecordHead& head) {
+  KeyRecord record;
+  decode_key_head(head, record);
+  return record;
+}
+
 [[nodiscard]] inline bool has_expired(const Item& item, Stamp now) {
   return item.expires <= now && !MUTANT(ended_keys_are_found);
 }
 
-// Returns an empty record if the table does not have the key. The key may have expired.
-[[nodiscard]] inline KeyRecord stored_record(const Table& table, const TableKey& key) {
-  const std::optional<std::string_view> bytes = table.find(key.view());
-  return bytes.has_value() ? key_record_of(*bytes) : KeyRecord();
+// Returns an empty record if the table does not have the key. The key may have expired. The value
+// of a cold key is left out.
+[[nodiscard]] inline KeyRecord stored_head(const Table& table, const TableKey& key) {
+  const Table::LookupHint hint = table.locate(key.view());
+  return hint.found() ? key_head_of(table.head(hint)) : KeyRecord();
 }
 
-// Returns an empty record if the key does not exist or has expired.
-[[nodiscard]] inline KeyRecord live_record(const Table& table, const TableKey& key, Stamp now) {
-  const KeyRecord record = stored_record(table, key);
+// Like stored_head(), but also returns an empty record if the key has expired.
+[[nodiscard]] inline KeyRecord live_head(const Table& table, const TableKey& key, Stamp now) {
+  const KeyRecord record = stored_head(table, key);
   return has_expired(record.item, now) ? KeyRecord() : record;
 }
 
 // Returns the record's Item, with its value filled in. A compressed value is decompressed into
 // `decompressed`.
 [[nodiscard]] inline Item item_with_value(const KeyRecord& record, std::string& decompressed) {
+  ASSERT(record.cold_bytes == 0, "the value of a cold key has not been loaded");
   Item item = record.item;
   if (record.is_compressed) {
     decompressed.clear();

@@ -225,6 +225,7 @@ redis::Outcome RedisExecutor::read(const RedisBatch& batch, redis::Arguments wor
                               .defers_large_reply = batch.accepts_large_reply};
   const redis::ReplyWriter::Savepoint savepoint = reply.savepoint();
   (void)keys_.take_observed_expiry();
+  const Table::BlockingReadLimit read_limit(keys_.table());
   const redis::Outcome outcome = redis::execute(context, words, reply);
   if (keys_.take_observed_expiry() > at.expiry_final_until) {
     reply.roll_back_to(savepoint);
@@ -327,7 +328,8 @@ bool RedisExecutor::is_entry_budget_spent() const {
 uint64_t RedisExecutor::bytes_decompressed_by_compares(const RedisBatch& batch, Stamp now) const {
   uint64_t bytes = 0;
   for (const Compare& compare : batch.compares) {
-    const KeyRecord record = keys_.read(keyspace_of(batch.keyspace, batch.db), compare.key, now);
+    const KeyRecord record =
+        keys_.read(keyspace_of(batch.keyspace, batch.db), compare.key, now, false);
     if (compare.property == Compare::Property::kValue && record.is_compressed) {
       bytes += record.item.value_bytes;
     }
@@ -337,7 +339,8 @@ uint64_t RedisExecutor::bytes_decompressed_by_compares(const RedisBatch& batch, 
 
 bool RedisExecutor::conditions_hold(const RedisBatch& batch, Stamp now) const {
   const auto is_unchanged = [&](const RedisBatch::WatchedKey& watched) {
-    const Item item = keys_.read(keyspace_of(batch.keyspace, watched.db), watched.key, now).item;
+    const Item item =
+        keys_.read(keyspace_of(batch.keyspace, watched.db), watched.key, now, false).item;
     return item.modified == watched.modified && item.expiry_micros() == watched.expiry_micros;
   };
   const auto holds = [&](const Compare& compare) {
@@ -700,10 +703,18 @@ redis::KeyEntry RedisStore::find(redis::DbKey db_key, bool with_value) const {
     return {};
   }
   const KeyRecord& record = *handle_;
+  const bool is_cold = record.cold_bytes != 0;
+  if (is_cold && with_value) [[unlikely]] {
+    keys_.read_cold_value(*handle_);
+  }
   redis::KeyEntry key = record.item.as_redis_key();
+  key.is_cold = is_cold;
   key.field_expiry = record.field_expiry;
   if (record.field_expiry <= now_) {
     keys_.observe_expiry(now_);  // only the earliest expiry time of the fields is known here
+  }
+  if (record.cold_bytes != 0) [[unlikely]] {
+    return key;
   }
   if (!record.is_compressed) {
     key.value = record.stored_value;
@@ -718,7 +729,7 @@ redis::KeyEntry RedisStore::find(redis::DbKey db_key, bool with_value) const {
 // or has expired. The lookup does not count as an access for LRU or LFU.
 uint8_t RedisStore::frequency_of(redis::DbKey db_key) const {
   const TableKey key(keyspace_of(parent_, db_key.db), RecordKind::kKey, db_key.key);
-  const Item item = stored_record(keys_.table(), key).item;
+  const Item item = stored_head(keys_.table(), key).item;
   if (!item.found() || !keys_.is_live(keyspace_of(parent_, db_key.db), item, now_)) {
     return UINT8_MAX;
   }
@@ -940,15 +951,15 @@ class VictimSampler {
       if (!sampled.key().starts_with(prefix_)) {
         continue;
       }
-      const KeyRecord record = key_record_of(sampled.record());
+      const KeyRecord record = key_head_of(sampled.head());
       const std::string_view name = sampled.key().substr(prefix_.size());
       if ((is_volatile_ && record.item.expires == Stamp::never()) || chosen_.contains(name)) {
         continue;
       }
       if (const int64_t score = score_of(sampled.key(), record.item); score < best.score) {
         best = {name, score, name.size() + record.item.value_bytes,
-                sampled.key().size() + sampled.record().size() +
-                    collection_header_of(record).bytes + kNominalOverheadBytes};
+                sampled.key().size() + sampled.record_bytes() + collection_header_of(record).bytes +
+                    kNominalOverheadBytes};
       }
     }
     chosen_.insert(best.name);
@@ -1051,7 +1062,7 @@ void RedisExecutor::requeue_unacked_pop(const RedisRows::UnackedPop& unacked, St
   if (keys_.keyspaces().check_quota(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
     return;  // the keyspace was dropped
   }
-  const Item item = stored_record(keys_.table(), unacked.table_key()).item;
+  const Item item = stored_head(keys_.table(), unacked.table_key()).item;
   const bool is_missing = !item.found() || keys_.keyspaces().is_flushed(unacked.database(), item);
   if (keys_.do_pops_follow_keys() && (is_missing ? kept_expiry : item.expires) <= context.at) {
     return;
@@ -1228,8 +1239,9 @@ std::string RedisExecutor::expire_fields_command(Stamp now) const {
     const TableKeyParts parts = parts_of(table_key);
     if (database.value_or(parts.keyspace) == parts.keyspace &&
         keys_.keyspaces().is_live(parent_keyspace(parts.keyspace)) &&
-        !keys_.keyspaces().is_flushed(parts.keyspace,
-                                      key_record_of(*keys_.table().find(table_key)).item)) {
+        !keys_.keyspaces().is_flushed(
+            parts.keyspace,
+            stored_head(keys_.table(), {parts.keyspace, parts.kind, parts.name}).item)) {
       database = parts.keyspace;
       redis::append_command(std::array{redis::kExpireFieldsCommand, parts.name}, commands);
     }

@@ -53,11 +53,6 @@ bool is_meta_row(std::string_view key, redis::MetaRowKind kind) {
          key[kMetaKindOffset] == static_cast<char>(kind);
 }
 
-// No in-memory data is derived from the elements of collections.
-bool is_element_row(std::string_view key) {
-  return key.size() > 1 && key[0] == redis::kRowKeyPrefix && key[1] != 0;
-}
-
 bool is_subscription(std::string_view table_key) {
   return is_meta_row(table_key, redis::MetaRowKind::kSubscriptions);
 }
@@ -66,11 +61,12 @@ bool is_subscription(std::string_view table_key) {
 
 void RedisRows::put(const Table::LookupHint& hint, std::string_view record) {
   const std::string_view key = hint.key();
-  const bool is_valid = (!hint.found() || update_derived_state(key, table_.record(hint), -1)) &&
-                        update_derived_state(key, record, 1);
+  const bool is_valid = is_element_row(key) ||
+                        ((!hint.found() || update_derived_state(key, table_.record(hint), -1)) &&
+                         update_derived_state(key, record, 1));
   ASSERT(is_valid);
   if (hint.found()) {
-    change_cost_.charge_update(key.size(), table_.record(hint).size(), record.size());
+    change_cost_.charge_update(key.size(), table_.record_bytes(hint), record.size());
   } else {
     change_cost_.charge_insert(key.size(), record.size());
   }
@@ -78,7 +74,7 @@ void RedisRows::put(const Table::LookupHint& hint, std::string_view record) {
 }
 
 void RedisRows::erase(const Table::LookupHint& hint) {
-  account_for_erase(hint.key(), table_.record(hint));
+  account_for_erase(hint.key(), table_.head(hint));
   table_.erase(hint);
 }
 
@@ -93,15 +89,16 @@ void RedisRows::insert_all(std::span<const Table::Entry> rows) {
 
 void RedisRows::erase_all(std::span<const Table::Cursor> rows) {
   for (const Table::Cursor& row : rows) {
-    account_for_erase(row.key(), row.record());
+    account_for_erase(row.key(), row.head());
   }
   table_.erase_all(rows);
 }
 
-void RedisRows::account_for_erase(std::string_view key, std::string_view record) {
-  const bool is_valid = is_element_row(key) || update_derived_state(key, record, -1);
+// Only the rows of elements can be cold, so the head of any other row is its whole record.
+void RedisRows::account_for_erase(std::string_view key, const state::RecordHead& head) {
+  const bool is_valid = is_element_row(key) || update_derived_state(key, head.bytes, -1);
   ASSERT(is_valid);
-  change_cost_.charge_erase(key.size(), record.size());
+  change_cost_.charge_erase(key.size(), head.record_bytes());
 }
 
 bool RedisRows::update_derived_state(std::string_view key, std::string_view record, int64_t sign) {
@@ -197,7 +194,7 @@ bool RedisRows::erase_rows(std::string_view prefix, uint64_t rows_per_step, uint
     };
     for (; has_more() && has_room(); at.next()) {
       batch.push_back(at);
-      bytes += at.key().size() + at.record().size();
+      bytes += at.key().size() + at.record_bytes();
     }
     const bool is_done = !has_more();
     erase_all(batch);

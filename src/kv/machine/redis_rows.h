@@ -45,6 +45,12 @@
 
 namespace quorate::kv {
 
+// True for the table key of a row that holds elements of a collection. No in-memory data is derived
+// from such a row.
+[[nodiscard]] inline bool is_element_row(std::string_view key) {
+  return key.size() > 1 && key[0] == redis::kRowKeyPrefix && key[1] != 0;
+}
+
 class EvictionState {
  public:
   // The size to which eviction must shrink the table. A node that exceeds its memory limit requests
@@ -200,7 +206,7 @@ class RedisRows {
  private:
   void put(std::string_view key, std::string_view record) { put(table_.locate(key), record); }
   void erase(std::string_view key) { erase(table_.locate(key)); }
-  void account_for_erase(std::string_view key, std::string_view record);
+  void account_for_erase(std::string_view key, const state::RecordHead& head);
   [[nodiscard]] bool index_unacked_pop(std::string_view key, std::string_view record, int64_t sign);
   void erase_unused_expiry(std::string_view table_key);
   void drop_prefix(const std::string& prefix, uint64_t immediate_rows_max);

@@ -31,12 +31,14 @@ uint64_t scaled(uint64_t value, uint64_t part, uint64_t whole) {
 State::State(const Options& options)
     : table_(redis::kRowKeyPrefix),
       sequencer_(options.history_bytes_max),
+      spiller_(table_, rows_.eviction(), sequencer_, options.disk),
       backed_(keys_, sequencer_, key_commands_, queries_, options.write_buffer),
       redis_(std::make_unique<RedisExecutor>(
           keys_, sequencer_, rows_, undo_,
           RedisExecutor::Options{options.make_interpreter, options.budget, options.large_replies})),
       cleanup_batch_size_(options.cleanup_batch_size) {
   if (!options.volatile_first_revision.none()) {
+    ASSERT(options.disk == nullptr);
     sequencer_.reset(options.volatile_first_revision);
     sequencer_.omit_values();
     table_.disable_digest();
@@ -59,11 +61,27 @@ Result<Command> State::decode_command(std::string_view bytes) {
 // Returns false if the log entry has used up its work limit. The command is then rejected, but may
 // be retried at once, because the retry is part of a new entry with a fresh limit.
 bool State::try_begin_command(const ApplyContext& context) {
+  if (spiller_.is_report_due() || table_.has_cold_garbage()) [[unlikely]] {
+    spill_if_needed();
+  }
   if (!keys_.begin_command(context)) {
     return false;
   }
   key_commands_.begin_command();
   return true;
+}
+
+// A speculative execution will be undone, and its commands keep a journal open.
+void State::spill_if_needed() {
+  if (table_.has_journal()) {
+    return;
+  }
+  table_.collect_cold_garbage();
+  if (spiller_.is_report_due()) {
+    report_to_spill_budget();
+    spiller_.keep_up();
+    report_to_spill_budget();
+  }
 }
 
 template <class V>
@@ -304,7 +322,14 @@ void State::restore_begin() {
   table_.restore_begin(kSnapshotHeaderBytes);
   sequencer_.reset({});
   keys_.clear();
+  spiller_.clear();
   keyspace_commands_.recompute_pending_work();
+}
+
+Status State::restore_piece(std::string_view piece) {
+  RETURN_IF_ERROR(table_.restore_piece(piece, this));
+  spill_if_needed();
+  return Status::success();
 }
 
 bool State::on_header(std::string_view header) {
@@ -338,23 +363,42 @@ size_t State::memory_bytes() const {
 State::MemoryStats State::memory_stats() const {
   const uint64_t records = record_memory_bytes();
   const uint64_t evictable = keyspaces_.evictable_bytes();
+  const uint64_t evictable_memory =
+      evictable == 0 ? 0 : scaled(records + spilled_bytes(), evictable, keyspaces_.key_bytes());
   uint64_t flushed_keys = 0;
   for (const auto& [database, flush] : keyspaces_.flushes()) {
     flushed_keys += static_cast<uint64_t>(flush.remaining_usage.keys);
   }
-  return {
-      .used_bytes = records + rows_.memory_bytes() + backed_.memory_bytes() +
-                    std::min(history().memory_bytes(), limits::kKvHistoryBytesMax) +
-                    std::min(pubsub_history().memory_bytes(), limits::kKvHistoryBytesMax),
-      .evictable_bytes = evictable == 0 ? 0 : scaled(records, evictable, keyspaces_.key_bytes()),
-      .evicted_keys = redis_->evicted_keys(),
-      .expired_keys = keys_.expired_keys(),
-      .flushed_keys = flushed_keys};
+  return {.used_bytes = records + rows_.memory_bytes() + backed_.memory_bytes() +
+                        std::min(history().memory_bytes(), limits::kKvHistoryBytesMax) +
+                        std::min(pubsub_history().memory_bytes(), limits::kKvHistoryBytesMax),
+          .evictable_bytes = std::min(records, evictable_memory),
+          .evicted_keys = redis_->evicted_keys(),
+          .expired_keys = keys_.expired_keys(),
+          .flushed_keys = flushed_keys};
 }
 
 SetEvictionTarget State::eviction_target_to_free(uint64_t bytes) const {
   const uint64_t nominal = nominal_bytes(table_);
-  return {nominal - std::min(nominal, scaled(bytes, nominal, record_memory_bytes()))};
+  return {nominal -
+          std::min(nominal, scaled(bytes, nominal, record_memory_bytes() + spilled_bytes()))};
+}
+
+void State::compact() {
+  table_.collect_cold_garbage();
+  if (spiller_.wants_step()) {
+    report_to_spill_budget();
+    spiller_.step();
+    report_to_spill_budget();
+  }
+  if (keys_.wants_compaction()) {
+    keys_.compact();
+  }
+}
+
+void State::report_to_spill_budget() const {
+  const MemoryStats memory = memory_stats();
+  spiller_.report(memory.used_bytes - memory.evictable_bytes);
 }
 
 }  // namespace quorate::kv

@@ -11,6 +11,7 @@
 //   UndoLog                           rolls changes back
 //   KeyStore                          changes and expires keys
 //   KeyspaceTable  SecondaryIndexes   sizes and quotas; indexes
+//   ValueSpiller                      moves values to disk
 //   RedisRows                         collection elements, subscriptions
 //   Table  ChangeSequencer            records; revision and history
 //
@@ -38,6 +39,7 @@
 #include "kv/machine/key_store.h"
 #include "kv/machine/keyspace_executor.h"
 #include "kv/machine/undo_log.h"
+#include "kv/machine/value_spiller.h"
 #include "kv/verbs/commands.h"
 #include "kv/verbs/results.h"
 #include "state/machine.h"
@@ -66,6 +68,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
     // If set, this is the machine of a volatile group (volatile_rules.h), and its first revision.
     Revision volatile_first_revision = {};
     std::shared_ptr<state::WriteBuffer> write_buffer = {};  // set for such a machine
+    state::SpillDisk* disk =
+        nullptr;  // if null, all values stay in memory; a volatile group has none
   };
   State() : State(Options{}) {}
   explicit State(const Options& options);
@@ -161,9 +165,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
 
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
   void restore_begin() override;
-  [[nodiscard]] Status restore_piece(std::string_view piece) {
-    return table_.restore_piece(piece, this);
-  }
+  [[nodiscard]] Status restore_piece(std::string_view piece);
   [[nodiscard]] Status restore_end();
   // Raises the revision to at least `floor`, and drops the history. This bypasses the log, so it
   // may only be used to prepare a backup for a restore, before the state is replicated.
@@ -190,11 +192,21 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // Returns a command that makes the group evict enough keys to free about `bytes` of memory on
   // this replica.
   [[nodiscard]] SetEvictionTarget eviction_target_to_free(uint64_t bytes) const;
-  [[nodiscard]] bool wants_compaction() const { return keys_.wants_compaction(); }
-  void compact() { keys_.compact(); }
+  [[nodiscard]] bool wants_compaction() const {
+    return keys_.wants_compaction() || table_.has_cold_garbage() || spiller_.wants_step();
+  }
+  void compact();
+
+  [[nodiscard]] uint64_t spilled_bytes() const { return table_.spilled_bytes(); }
+  // Brings this replica's part of the node's TableSpillBudget up to date.
+  void report_to_spill_budget() const;
+  [[nodiscard]] Table::BlockingReadLimit limit_blocking_reads() const {
+    return Table::BlockingReadLimit(table_);
+  }
 
  private:
   [[nodiscard]] bool try_begin_command(const ApplyContext& context);
+  void spill_if_needed();
   template <class V>
   Answer run(const V& command, const ApplyContext& context);
   // The memory that the table's records and expiry queues occupy on this replica. It is roughly
@@ -211,6 +223,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   Table table_;
   ChangeSequencer sequencer_;
   RedisRows rows_{table_, sequencer_};
+  ValueSpiller spiller_;
   KeyspaceTable keyspaces_{table_, rows_.eviction()};
   SecondaryIndexes indexes_{table_};
   KeyStore keys_{table_, sequencer_, rows_, keyspaces_, indexes_};

@@ -98,6 +98,13 @@ void CrashLoopGuard::on_fatal_signal() {
   }
 }
 
+void CrashLoopGuard::on_disk_failure() {
+  on_fatal_signal();
+  if (const CrashLoopGuard* const guard = guard_in_scope; guard != nullptr && guard->record_) {
+    guard->record_->applying_index = 0;
+  }
+}
+
 void CrashLoopGuard::save_watermarks(const Context& context) {
   for (CompletionWatermark* const watermark : context.completion_watermarks) {
     watermark->save();

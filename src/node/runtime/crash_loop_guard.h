@@ -76,6 +76,9 @@ class CrashLoopGuard {
   // Records in the crash file which entry this thread is applying, if any, and saves the
   // completion marks of the node that runs on this thread. It is async-signal-safe.
   static void on_fatal_signal();
+  // Called before the process exits in the middle of an entry because its disk has failed. That
+  // does not count as a crash of the entry.
+  static void on_disk_failure();
   // Saves the completion marks of all groups. It is async-signal-safe.
   static void save_watermarks(const Context& context);
 

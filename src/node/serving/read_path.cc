@@ -229,7 +229,12 @@ void ReadPath::serve(WaitingRead& read) {
     gate_.write_fill_header(read, time, answer);
   }
   (void)state_.machine().take_observed_expiry(read.service);
-  const Status status = state_.machine().query(read.service, read.body, time, answer);
+  bool must_retry = false;
+  const Status status = state_.machine().query(read.service, read.body, time, answer, &must_retry);
+  if (must_retry) {  // it has waited for the disk, and continues in the next turn
+    reads_.serve_later(std::move(read), state_.applied());
+    return scheduler_.mark_dirty();
+  }
   if (state_.machine().take_observed_expiry(read.service) > state_.stamp() && !read.accepts_stale) {
     return wait_for_expiry(std::move(read), time);
   }

@@ -3,15 +3,16 @@
 
 #include <algorithm>
 #include <list>
-#include <set>
+#include <map>
+#include <string>
 #include <utility>
 
 namespace quorate::node {
 namespace {
 
 const std::string kDirectory = "spill";
-// An area keeps this many files open: enough for the head and the tail of a long queue. Opening a
-// file again costs much less than reading a block from it.
+// An area keeps this many files open: the one that it writes, and the one in which it frees space.
+// Reads use a mapping, so a command never has to wait for a free descriptor.
 constexpr size_t kOpenSpillFilesMax = 2;
 
 }  // namespace
@@ -40,13 +41,17 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
     return opened.ok() && (*opened)->file->write_blocking(address % kFileBytes, bytes).ok();
   }
 
-  bool read(uint64_t address, std::span<char> out) override {
-    const Result<OpenFile*> opened = open(address);
-    const Result<size_t> count =
-        opened.ok()
-            ? (*opened)->file->read(address % kFileBytes, out)
-            : files_.read_with_reserve(path_of(address / kFileBytes), address % kFileBytes, out);
-    return count.ok() && *count == out.size();
+  Range read(uint64_t address, uint64_t bytes) override {
+    const Result<env::Mapping::Range> range =
+        mappings_.at(address / kFileBytes)->load(address % kFileBytes, bytes);
+    if (!range.ok()) {
+      return {};
+    }
+    return {range->bytes, range->has_blocked};
+  }
+
+  void prefetch(uint64_t address, uint64_t bytes) override {
+    mappings_.at(address / kFileBytes)->prefetch(address % kFileBytes, bytes);
   }
 
   void discard(uint64_t address, uint64_t bytes) override {
@@ -57,14 +62,14 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
 
   void remove_file(uint64_t number) override {
     open_files_.remove_if([number](const OpenFile& file) { return file.number == number; });
-    if (created_file_numbers_.erase(number) != 0 && !files_.is_shutting_down_) {
+    if (mappings_.erase(number) != 0 && !files_.is_shutting_down_) {
       (void)files_.disk_.remove(path_of(number));  // on failure, the next start removes it
     }
   }
 
   void clear() override {
-    while (!created_file_numbers_.empty()) {
-      remove_file(*created_file_numbers_.begin());
+    while (!mappings_.empty()) {
+      remove_file(mappings_.begin()->first);
     }
   }
 
@@ -95,12 +100,18 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
       return &*found;
     }
     close_idle_files(kOpenSpillFilesMax - 1);
-    RETURN_IF_ERROR(files_.open_reserve_descriptor());
-    Result<std::unique_ptr<env::File>> file = files_.disk_.open(
-        path_of(number),
-        created_file_numbers_.contains(number) ? env::OpenMode::kWrite : env::OpenMode::kCreate);
+    const bool is_new = !mappings_.contains(number);
+    if (is_new) {
+      RETURN_IF_ERROR(files_.disk_.make_directory(kDirectory));
+    }
+    Result<std::unique_ptr<env::File>> file =
+        files_.disk_.open(path_of(number), is_new ? env::OpenMode::kCreate : env::OpenMode::kWrite);
     RETURN_IF_ERROR(file);
-    created_file_numbers_.insert(number);
+    if (is_new) {
+      Result<std::unique_ptr<env::Mapping>> mapping = (*file)->map(kFileBytesMax);
+      RETURN_IF_ERROR(mapping);
+      mappings_.emplace(number, std::move(*mapping));
+    }
     return &open_files_.emplace_back(OpenFile{number, std::move(*file)});
   }
 
@@ -117,8 +128,8 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
 
   SpillFiles& files_;
   const uint64_t area_number_;
-  std::set<uint64_t> created_file_numbers_;  // the numbers of all files
-  std::list<OpenFile> open_files_;           // the least recently used first
+  std::map<uint64_t, std::unique_ptr<env::Mapping>> mappings_;  // of all files, by their numbers
+  std::list<OpenFile> open_files_;                              // the least recently used first
 };
 
 // Removes the files into which an earlier process has moved data from memory. Errors are ignored: a
@@ -135,32 +146,11 @@ SpillFiles::SpillFiles(env::Disk& disk, uint64_t memory_bytes_max)
   }
 }
 
-Status SpillFiles::open_reserve_descriptor() {
-  if (reserve_descriptor_ != nullptr) {
-    return Status::success();
+void SpillFiles::exit_on_damage() {
+  if (exit_handler_) {
+    exit_handler_(read_error_);
   }
-  RETURN_IF_ERROR(disk_.make_directory(kDirectory));
-  const std::string path = kDirectory + "/reserve";
-  Result<std::unique_ptr<env::File>> file = disk_.open(path, env::OpenMode::kCreate);
-  RETURN_IF_ERROR(file);
-  reserve_descriptor_ = std::move(*file);
-  (void)disk_.remove(path);
-  return Status::success();
-}
-
-Result<size_t> SpillFiles::read_with_reserve(const std::string& path, uint64_t offset,
-                                             std::span<char> out) {
-  reserve_descriptor_.reset();
-  Result<std::unique_ptr<env::File>> file = disk_.open(path, env::OpenMode::kRead);
-  if (!file.ok()) {
-    read_error_ = file.status();
-    return file.status();
-  }
-  Result<size_t> count = (*file)->read(offset, out);
-  file->reset();
-  (void)open_reserve_descriptor();  // if another thread was faster, the next use of a file tries
-                                    // again
-  return count;
+  SpillDisk::exit_on_damage();
 }
 
 std::unique_ptr<state::SpillArea> SpillFiles::open_area() {

@@ -7,11 +7,10 @@
 // area number. Files left by an earlier process are removed at startup.
 #pragma once
 
-#include <map>
 #include <memory>
-#include <span>
-#include <string>
+#include <utility>
 
+#include "base/function.h"
 #include "base/status.h"
 #include "env/disk.h"
 #include "state/spill_disk.h"
@@ -29,23 +28,23 @@ class SpillFiles final : public state::SpillDisk {
   // Returns an error if spilled data could not be read back intact. The process must then exit.
   // After a restart, the data is rebuilt from the log and the snapshots.
   [[nodiscard]] const Status& read_error() const { return read_error_; }
+  // Sets the function that exit_on_damage() calls with read_error(). It must end the process.
+  void set_exit_handler(UniqueFunction<void(const Status&)> handler) {
+    exit_handler_ = std::move(handler);
+  }
   // Called at shutdown. The files stay, and the next process removes them, as after a crash.
   void keep_files_on_shutdown() { is_shutting_down_ = true; }
 
   [[nodiscard]] std::unique_ptr<state::SpillArea> open_area() override;
   [[nodiscard]] state::SpillBudget& budget() override { return budget_; }
+  void exit_on_damage() override;
 
  private:
   class FileSpillArea;
 
-  [[nodiscard]] Status open_reserve_descriptor();
-  [[nodiscard]] Result<size_t> read_with_reserve(const std::string& path, uint64_t offset,
-                                                 std::span<char> out);
-
   env::Disk& disk_;
   state::SpillBudget budget_;
-  // A command cannot wait for a free descriptor. So it borrows this one to read a closed file.
-  std::unique_ptr<env::File> reserve_descriptor_;
+  UniqueFunction<void(const Status&)> exit_handler_;
   Status read_error_;
   uint64_t area_count_ = 0;
   bool is_shutting_down_ = false;

@@ -41,7 +41,10 @@ struct ProcessStats {
   uint64_t state_bytes_peak = 0;
   uint64_t system_memory_bytes = 0;  // the memory of the machine or control group
   uint64_t fences = 0;
-  uint64_t fence_bytes = 0;  // part of state_bytes
+  uint64_t fence_bytes = 0;    // part of state_bytes
+  uint64_t spilled_bytes = 0;  // the values of keys that are on disk
+  uint64_t spilled_bytes_max = 0;
+  uint64_t cold_reads = 0;
 };
 
 // Changes the memory limit of all nodes. With zero, each node returns to its configured limit.

@@ -131,6 +131,9 @@ void add_memory(const InfoSources& sources, InfoWriter& writer) {
     add_size("used_memory_peak", std::max(stats.state_bytes_peak, stats.state_bytes));
     writer.line("used_memory_fences", stats.fence_bytes);
     writer.line("fences", stats.fences);
+    add_size("spilled_bytes", stats.spilled_bytes);
+    add_size("spilled_bytes_max", stats.spilled_bytes_max);
+    writer.line("cold_reads", stats.cold_reads);
     writer.line("lazyfree_pending_objects", stats.lazyfree_pending_keys);
     add_size("total_system_memory", stats.system_memory_bytes);
     writer.line("mem_fragmentation_ratio",

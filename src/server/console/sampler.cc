@@ -249,6 +249,9 @@ void NodeMetricsSampler::sample_node_counts() {
   static constexpr std::pair<std::string_view, std::string_view> kGauges[] = {
       {"quorate_state_bytes", "state_bytes"},
       {"quorate_state_max_bytes", "state_bytes_max"},
+      {"quorate_state_spillable_bytes", "spillable_bytes"},
+      {"quorate_state_spilled_bytes", "spilled_bytes"},
+      {"quorate_state_spilled_max_bytes", "spilled_bytes_max"},
       {"quorate_disk_bytes", "disk_bytes"},
       {"quorate_disk_free_bytes", "disk_free_bytes"},
       {"quorate_disk_reserve_bytes", "disk_reserve_bytes"}};

@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "state/cold_records.h"
+
+#include "base/assert.h"
+
+namespace quorate::state {
+
+ColdRecords::ColdRecords(SpillDisk& disk)
+    : disk_(disk), budget_(disk.table_budget().blocks), store_(disk.table_budget().block_bytes) {
+  store_.attach_disk(disk, budget_);
+  store_.pin();
+}
+
+ColdStub ColdRecords::add(std::string_view record, uint64_t digest) {
+  const SpillHandle item = store_.assign_address(record, end_address_);
+  store_.put(item, record);
+  return {item.address, digest, item.checksum, static_cast<uint32_t>(item.bytes)};
+}
+
+void ColdRecords::collect_garbage() {
+  store_.end_reads();
+  store_.unpin();
+  store_.pin();
+}
+
+std::string_view ColdRecords::read(const ColdStub& stub) const {
+  const std::string_view record = store_.read(stub.item());
+  if (record.empty()) {
+    disk_.exit_on_damage();
+  }
+  ASSERT(!record.empty(), "the process must end if a spilled record is damaged");
+  return record;
+}
+
+}  // namespace quorate::state
