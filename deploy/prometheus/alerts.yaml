@@ -239,18 +239,30 @@ groups:
           summary: "{{ $labels.instance }} is rejecting connections"
           action: "Raise http.connections_max or resp.connections_max, and the limit on file descriptors, or make the clients reuse their connections."
       - alert: QuorateMemoryHigh
-        expr: quorate_state_bytes - quorate_state_evictable_bytes > 0.8 * quorate_state_max_bytes
+        expr: quorate_state_bytes - quorate_state_evictable_bytes - quorate_state_spillable_bytes > 0.8 * quorate_state_max_bytes
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The data on {{ $labels.instance }} that cannot be evicted has reached 80 % of the memory limit"
+          summary: "The data on {{ $labels.instance }} that can be neither evicted nor spilled has reached 80 % of the memory limit"
           action: "quorate_service_bytes shows which service has grown. Delete data, or raise the limit; see docs/guide/sizing.md."
       - alert: QuorateMemoryFull
-        expr: quorate_state_bytes - quorate_state_evictable_bytes >= 0.875 * quorate_state_max_bytes
+        expr: quorate_state_bytes - quorate_state_evictable_bytes - quorate_state_spillable_bytes >= 0.875 * quorate_state_max_bytes
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is rejecting pushes onto lists, or all writes that need more memory"
           action: "Delete keys, consume or purge queues, or drop old runs. Reads and deletions still work."
+      - alert: QuorateSpilling
+        expr: delta(quorate_state_spilled_bytes[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is moving values from memory to disk"
+          action: "The data has outgrown the memory, usually because a job backlog grows. Check that the workers are running. Nothing is lost, but reading those values is slower; see docs/guide/sizing.md."
+      - alert: QuorateSpillHigh
+        expr: quorate_state_spilled_bytes > 0.8 * quorate_state_spilled_max_bytes
+        labels: {severity: critical}
+        annotations:
+          summary: "The values on the disk of {{ $labels.instance }} have reached 80 % of their limit"
+          action: "Producers will be refused soon after the limit is reached. Start more workers, delete data, or raise storage.spill_max if the disk has room."
       - alert: QuorateWritesThrottled
         expr: rate(quorate_node_throttled_seconds_total[5m]) > 0.1
         for: 10m
@@ -259,7 +271,7 @@ groups:
           summary: "{{ $labels.instance }} is slowing writers down, because snapshots cannot keep up with the log"
           action: "Look for a slow disk or a busy processor on the nodes of its groups, or write less; see docs/guide/sizing.md."
       - alert: QuorateDiskLow
-        expr: quorate_disk_free_bytes < 1e9 + quorate_state_bytes or quorate_disk_free_bytes < 0.1 * quorate_disk_bytes
+        expr: quorate_disk_free_bytes < 1e9 + quorate_state_bytes + quorate_state_spilled_bytes or quorate_disk_free_bytes < 0.1 * quorate_disk_bytes
         for: 1m
         labels: {severity: warning}
         annotations:

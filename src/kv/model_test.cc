@@ -18,6 +18,7 @@
 #include "kv/verbs/index_key.h"
 #include "kv/verbs/json_field.h"
 #include "state/group_machine.h"
+#include "state/string_disk_test.h"
 #include "testing/seed.h"
 
 namespace quorate::kv {
@@ -145,8 +146,8 @@ class Story {
   std::optional<RedisTranslator> operations_;
 };
 
-std::unique_ptr<AnyMachine> make() {
-  return make_machine_adapter<State>(State::Options{.history_bytes_max = 10'000});
+std::unique_ptr<AnyMachine> make(state::SpillDisk* disk = nullptr) {
+  return make_machine_adapter<State>(State::Options{.history_bytes_max = 10'000, .disk = disk});
 }
 
 std::string image_of(AnyMachine& machine) {
@@ -163,11 +164,13 @@ Status restore(AnyMachine& machine, std::string_view image) {
   return machine.restore_end();
 }
 
+// With an even seed, the leader moves its values to disk every few commands.
 TEST(kv_model, replicas_agree_even_through_snapshots_taken_during_writes) {
   for (uint64_t seed = 1; seed <= 40; ++seed) {
     Story story(seed);
     Prng prng(testing::seed(seed));
-    std::unique_ptr<AnyMachine> leader = make();
+    state::EagerStringDisk disk;
+    std::unique_ptr<AnyMachine> leader = make(seed % 2 == 0 ? &disk : nullptr);
     std::unique_ptr<AnyMachine> follower = make();
     std::unique_ptr<SnapshotSource> source;
     std::string image;
@@ -180,6 +183,9 @@ TEST(kv_model, replicas_agree_even_through_snapshots_taken_during_writes) {
       follower->apply(body, {story.now(), Index(index)}, &other_answer);
       ASSERT_EQ(answer, other_answer) << "seed " << seed << " index " << index;
       ASSERT_EQ(leader->digest(), follower->digest()) << "seed " << seed << " index " << index;
+      if (prng.bernoulli(1, 3)) {
+        disk.spill(*leader);
+      }
       if (source == nullptr && prng.bernoulli(1, 100)) {
         digest_then = leader->digest();
         image.clear();
@@ -203,6 +209,7 @@ TEST(kv_model, replicas_agree_even_through_snapshots_taken_during_writes) {
     follower->check_invariants();
     EXPECT_EQ(leader->next_due(), follower->next_due());
     EXPECT_EQ(image_of(*leader), image_of(*follower));
+    EXPECT_EQ(disk.table_budget().blocks.reads > 0, seed % 2 == 0);
   }
 }
 

@@ -2,7 +2,8 @@
 // Test support: runs Redis commands on two key-value machines, a leader and a replica.
 //
 // After each command, the rig checks that both have the same digest, that the invariants hold, and
-// that a rejected command has changed nothing.
+// that a rejected command has changed nothing. The replica keeps its values on disk, and must give
+// the same answers.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -13,6 +14,7 @@
 #include "kv/machine/state.h"
 #include "redis/lua/lua.h"
 #include "redis/wire/reply_element.h"
+#include "state/string_disk_test.h"
 
 namespace quorate::redis {
 
@@ -60,7 +62,11 @@ class Harness {
   const std::string& apply(std::string_view body) {
     answer_.clear();
     EXPECT_TRUE(leader.apply(body, {.at = now, .index = ++index_, .level = level}, &answer_));
-    EXPECT_TRUE(replica_.apply(body, {.at = now, .index = index_, .level = level}, nullptr));
+    std::string cold_answer;
+    replica_.machine().report_to_spill_budget();
+    disk_.spill(replica_);
+    EXPECT_TRUE(replica_.apply(body, {.at = now, .index = index_, .level = level}, &cold_answer));
+    EXPECT_TRUE(answer_ == cold_answer) << "the answer depends on whether values are on disk";
     EXPECT_EQ(leader.digest(), replica_.digest());
     if (checks_invariants) {
       leader.check_invariants();
@@ -103,7 +109,8 @@ class Harness {
   kv::RedisBatchResult last;
 
  private:
-  state::MachineAdapter<kv::State> replica_;
+  state::EagerStringDisk disk_;
+  state::MachineAdapter<kv::State> replica_{kv::State::Options{.disk = &disk_}};
   Index index_;
   std::string answer_;
 };

@@ -316,5 +316,41 @@ TEST(spill, random_puts_and_removals_leave_the_expected_items) {
   }
 }
 
+// A command may pause with a view, and the write of its block may complete in that pause.
+TEST(spill, a_view_stays_valid_when_its_block_reaches_the_file) {
+  StringDisk disk(0);
+  SpillStore spill;
+  spill.attach_disk(disk);
+  Filled filled(spill);
+  const SpillHandle first = filled.put(SpillStore::kBlockBytes - 100);
+  (void)filled.put(1'000);
+  const std::string_view view = spill.read(first);
+  disk.work();
+  ASSERT_EQ(spill.file_bytes(), first.bytes);
+  EXPECT_TRUE(spill.has_garbage());
+  EXPECT_TRUE(view == filled.items.front().second);
+}
+
+TEST(spill, only_sequential_reads_in_either_direction_start_a_read_ahead) {
+  constexpr size_t kItemsPerBlock = 4;
+  constexpr size_t kItems = 1'000 * kItemsPerBlock;
+  for (const size_t stride : {size_t{1}, kItems - 1, 7 * kItemsPerBlock}) {
+    StringDisk disk(0);
+    SpillStore spill(SpillArea::kPageBytes);
+    spill.attach_disk(disk);
+    Filled filled(spill);
+    for (size_t item = 0; item < kItems; ++item) {
+      (void)filled.put(1'000);
+      disk.work();
+    }
+    for (size_t step = 0; step < 100; ++step) {
+      (void)spill.read(filled.items[(kItems / 2 + step * stride) % kItems].first);
+    }
+    const bool is_sequential = stride != 7 * kItemsPerBlock;
+    EXPECT_GE(disk.prefetched_bytes, is_sequential ? 100'000u : 0u);
+    EXPECT_LE(disk.prefetched_bytes, is_sequential ? 140'000u : 0u);
+  }
+}
+
 }  // namespace
 }  // namespace quorate::state

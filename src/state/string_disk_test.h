@@ -17,7 +17,8 @@
 
 namespace quorate::state {
 
-class StringDisk final : public SpillDisk {
+// It has room for one SpillArea at a time.
+class StringDisk : public SpillDisk {
  public:
   explicit StringDisk(uint64_t memory_max) { budget_.bytes_max = memory_max; }
 
@@ -60,18 +61,21 @@ class StringDisk final : public SpillDisk {
     }
     bool write_sync(uint64_t address, std::string_view bytes) override {
       ++disk_.writes;
-      for (size_t at = 0; at < bytes.size() && !disk_.is_full; ++at) {
+      for (size_t at = 0; at < bytes.size() && !disk_.is_full;) {
         std::string& page = disk_.pages[(address + at) / kPage];
         page.resize(kPage);
-        page[(address + at) % kPage] = bytes[at];
+        const size_t offset = (address + at) % kPage;
+        at += bytes.copy(page.data() + offset, kPage - offset, at);
       }
       return !disk_.is_full;
     }
     Range read(uint64_t address, uint64_t bytes) override {
       const auto [copy, is_new] = copies_.try_emplace({address, bytes}, bytes, '\0');
-      for (size_t at = 0; at < bytes; ++at) {
+      const std::string hole(kPage, '\0');
+      for (size_t at = 0; at < bytes;) {
         const auto page = disk_.pages.find((address + at) / kPage);
-        copy->second[at] = page == disk_.pages.end() ? '\0' : page->second[(address + at) % kPage];
+        const std::string& content = page == disk_.pages.end() ? hole : page->second;
+        at += content.copy(copy->second.data() + at, bytes - at, (address + at) % kPage);
       }
       return {copy->second, is_new};
     }
@@ -107,6 +111,23 @@ class StringDisk final : public SpillDisk {
 
   SpillBudget budget_;
   std::vector<std::pair<uint64_t, UniqueFunction<void()>>> under_way_;  // by address
+};
+
+// A disk for a machine that should move every value out of memory in each call of compact().
+class EagerStringDisk final : public StringDisk {
+ public:
+  EagerStringDisk() : StringDisk(0) {
+    table_budget().include_small_records();
+    table_budget().target_bytes = 0;
+  }
+
+  template <class Machine>
+  void spill(Machine& machine) {
+    while (machine.wants_compaction()) {
+      machine.compact();
+      work();
+    }
+  }
 };
 
 }  // namespace quorate::state

@@ -29,6 +29,7 @@ from loop_disk import Disk, cut_power
 from machine import Machine, build
 from membership import children, wait_until_spread
 from network import Network, inside
+from spill import EVERYTHING, spilled_bytes
 from waiting import wait_until
 
 RESPONSE_WITHIN = 60
@@ -745,10 +746,33 @@ class Recreated(KeyspaceKind):
         return name
 
 
+class Spilled(KeyspaceKind):
+    """Every node moves every value out of memory immediately."""
+    name = "spilled"
+
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.settings = {**self.settings, **EVERYTHING}
+
+    def rounds(self, count=10):
+        for number in super().rounds(count):
+            with self.allowing_errors():
+                self.fill_block()
+            yield number
+
+    def fill_block(self):
+        """The latest values reach their file only when their block is full."""
+        self.call(self.peer, f"PUT /v1/kv/ballast{next(_numbers)}", value=os.urandom(2_048).hex())
+
+    def prove(self):
+        super().prove()
+        wait_until(lambda: self.fill_block() or spilled_bytes(self.leader()) > 0)
+
+
 ROLES = Leads, HasNoReplica, LosesReplica, ReceivesReplica, IsCutOff
 FAULTS = Failover, LeaderIsCutOff, DiskHangs
 SHAPES = FiveNodes, SeveralProcesses, Restored, Upgrading
-KEYSPACES = Volatile, LocalReads, Partitioned, Recreated
+KEYSPACES = Volatile, LocalReads, Partitioned, Recreated, Spilled
 SITUATIONS = Situation, *ROLES, *FAULTS, *SHAPES, *KEYSPACES
 
 

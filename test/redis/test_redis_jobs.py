@@ -25,7 +25,8 @@ def test_rq_runs_plain_delayed_and_failing_jobs(directory, tmp_path):
                          [("bullmq", 16), ("celery", 16), ("rq", 64), ("sidekiq", 16)])
 def test_workers_that_start_later_drain_a_backlog_that_has_filled_the_nodes(directory, tmp_path,
                                                                             name, mebibytes):
-    with Nodes(directory, {**STEADY, "memory.state_max": f"{mebibytes}MiB"}) as nodes, \
+    settings = {**STEADY, "memory.state_max": f"{mebibytes}MiB", "storage.spill_max": "8MiB"}
+    with Nodes(directory, settings) as nodes, \
             Program(FRAMEWORKS[name](), tmp_path, WITHOUT_FORK="1") as program:
         nodes.put_follower_first()
         program.start("fill", nodes.ports).wait(FLOW_WITHIN)

@@ -18,8 +18,14 @@ from redis_servers import connect, redis_7_0, redis_7_4, redis_8_8
 
 @pytest.fixture(scope="module")
 def ports(tmp_path_factory):
+    """One node spills every value, one none, and one from a random size on."""
     directory = tmp_path_factory.mktemp("random")
-    with Cluster(directory / "nodes", settings=ONE_GROUP) as cluster, real_redis(directory) as port:
+    percents = random.sample([0, 1, 75], 3)
+    print("storage.spill_memory_percent of each node:", percents)
+    memory_limit = f"{random.randint(256, 1_024)}MiB"
+    settings = {**ONE_GROUP, "memory.state_max": memory_limit,
+                "storage.spill_memory_percent": lambda number: percents[number - 1]}
+    with Cluster(directory / "nodes", settings=settings) as cluster, real_redis(directory) as port:
         yield cluster.start().nodes[2].resp, port
         cluster.wait_healthy()  # also compares the replicas
 

@@ -41,9 +41,9 @@ class Machine:
 
     def __init__(self, node, shim):
         path = node.directory / "machine"
-        path.write_bytes(bytes(32))
+        path.write_bytes(bytes(40))
         with open(path, "r+b") as file:
-            self.control = mmap.mmap(file.fileno(), 32)
+            self.control = mmap.mmap(file.fileno(), 40)
         node.environment.update(LD_PRELOAD=str(shim), SHIM_CONTROL=str(path))
 
     def set_clock_ahead(self, seconds):
@@ -51,6 +51,10 @@ class Machine:
 
     def make_syncs_take(self, seconds):
         self.control[8:16] = struct.pack("<q", int(seconds * 1_000_000))
+
+    def make_cold_reads_take(self, seconds):
+        """Applies to spill files, in whole milliseconds."""
+        self.control[32:40] = struct.pack("<q", int(seconds * 1_000_000))
 
     def sleep(self, seconds):
         """Sets the total time spent in suspend. The clocks report it as they do on Linux."""

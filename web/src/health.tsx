@@ -23,6 +23,10 @@ export interface Capacity {
 export const memoryOf = (node: Node): Capacity | null =>
   node.state_bytes_max ? { used: node.state_bytes ?? 0, limit: node.state_bytes_max } : null
 
+/** The values that have moved from memory to disk. At this limit, the memory fills up. */
+export const spillOf = (node: Node): Capacity | null =>
+  node.spilled_bytes_max == null ? null : { used: node.spilled_bytes ?? 0, limit: node.spilled_bytes_max }
+
 /** The limit is the size of the file system without the reserve, in which the node refuses to add data. */
 export const diskOf = ({ disk_bytes: size, disk_free_bytes: free = 0, disk_reserve_bytes: reserve = 0 }: Node): Capacity | null =>
   size ? { used: size - free, limit: Math.max(1, size - reserve) } : null

@@ -66,6 +66,15 @@ TEST_F(CrashLoopGuardTest, applying_a_plain_write_does_not_update_the_crash_trac
   EXPECT_EQ(file_->groups[kGroup.value()].applying_index, 12'345u);
 }
 
+TEST_F(CrashLoopGuardTest, a_disk_failure_during_a_replay_is_no_crash_of_the_entry) {
+  Context context(*clock_, *timer_, options_);
+  CrashLoopGuard guard(GroupId(2), context, Index(10));
+  guard.record_applying(Index(5), 0);
+  const CrashLoopGuard::ApplyScope scope(guard, Index(5));
+  CrashLoopGuard::on_disk_failure();
+  EXPECT_EQ(file_->groups[2].applying_index, 0u);
+}
+
 TEST_F(CrashLoopGuardTest, crashes_in_different_entries_do_not_add_up) {
   crash_in(entry_);
   crash_in(entry_.next());

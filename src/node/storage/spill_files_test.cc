@@ -52,6 +52,7 @@ class LimitedDisk final : public sim::Disk {
     Status write_blocking(uint64_t offset, std::string_view bytes) override {
       return file->write_blocking(offset, bytes);
     }
+    Result<std::unique_ptr<env::Mapping>> map(uint64_t bytes) override { return file->map(bytes); }
     Status sync_blocking() override { return file->sync_blocking(); }
     Status truncate(uint64_t bytes) override { return file->truncate(bytes); }
 
@@ -128,10 +129,6 @@ TEST_F(SpillFilesTest, files_that_were_closed_can_be_read_and_removed) {
   for (const auto& [item, bytes] : items) {
     EXPECT_EQ(spill->read(item), bytes);
   }
-  image.set_parameters({.out_of_descriptors_ppm = 1'000'000});
-  EXPECT_TRUE(spill->read(items.front().first).empty()) << "the oldest file is not open";
-  EXPECT_EQ(files->read_error().reason(), Reason::kOutOfDescriptors);
-  image.set_parameters({});
   for (const auto& [item, bytes] : items) {
     spill->remove(item);
   }
@@ -167,6 +164,18 @@ TEST_F(SpillFilesTest, startup_removes_the_files_of_the_previous_process) {
   image.process_exit();
   restart();
   EXPECT_EQ(file_count(), 0u);
+}
+
+TEST_F(SpillFilesTest, a_file_that_cannot_be_created_leaves_its_items_in_memory) {
+  restart();
+  disk->free_descriptors = 0;
+  const std::pair<SpillHandle, std::string> first = put('a');
+  for (char letter = 'b'; letter <= 'z'; ++letter) {
+    (void)put(letter);
+    run();
+  }
+  EXPECT_TRUE(files->budget().has_failed_write);
+  EXPECT_EQ(spill->read(first.first), first.second);
 }
 
 TEST_F(SpillFilesTest, damage_is_reported_with_its_location) {

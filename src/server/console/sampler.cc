@@ -249,7 +249,6 @@ void NodeMetricsSampler::sample_node_counts() {
   static constexpr std::pair<std::string_view, std::string_view> kGauges[] = {
       {"quorate_state_bytes", "state_bytes"},
       {"quorate_state_max_bytes", "state_bytes_max"},
-      {"quorate_state_spillable_bytes", "spillable_bytes"},
       {"quorate_state_spilled_bytes", "spilled_bytes"},
       {"quorate_state_spilled_max_bytes", "spilled_bytes_max"},
       {"quorate_disk_bytes", "disk_bytes"},
@@ -262,6 +261,9 @@ void NodeMetricsSampler::sample_node_counts() {
       if (series.name == metric) {
         counts.emplace_back(name, series.gauge->value());
       }
+    }
+    if (series.name == "quorate_state_cold_reads_total") {
+      counts.emplace_back("cold_reads", series.counter->value());
     }
   });
   if (redis_ == nullptr) {

@@ -6,6 +6,7 @@ import pathlib
 import secrets
 import sys
 import time
+import zlib
 
 from redis import Redis, Sentinel
 
@@ -13,6 +14,7 @@ HOST = "127.0.0.1"
 URL = os.environ["URL"]
 PORTS = [int(port) for port in os.environ["PORTS"].split()]
 SENTINELS = [(HOST, port) for port in PORTS] if os.environ.get("BY_SENTINEL") else []
+KEEPS_RESULTS = not os.environ.get("WITHOUT_RESULTS")
 TIMEOUT = 3 if SENTINELS else 60
 
 
@@ -23,7 +25,13 @@ def connect():
     return sentinel.master_for("mymaster", socket_timeout=TIMEOUT)
 
 
+def with_checksum(name, text):
+    return f"{text}{zlib.crc32((name + text).encode()):08x}"
+
+
 def run(name, payload=""):
+    if payload and payload != with_checksum(name, payload[:-8]):
+        name = "damaged"
     ran = pathlib.Path(os.environ["RAN"])
     with ran.open("a") as file:
         file.write(name + "\n")
@@ -51,7 +59,7 @@ def produce(enqueue):
 
 def fill(enqueue):
     for number in itertools.count():
-        enqueue(f"job{number}", secrets.token_urlsafe(15_000))
+        enqueue(f"job{number}", with_checksum(f"job{number}", secrets.token_urlsafe(15_000)))
         print(f"+job{number}", flush=True)
 
 

@@ -5,7 +5,7 @@ const fs = require("fs");
 const readline = require("readline");
 const { FlowProducer, Queue, QueueEvents, Worker } = require("bullmq");
 
-const { PORTS, BY_SENTINEL, RAN, URL } = process.env;
+const { PORTS, BY_SENTINEL, RAN, URL, BATCH = 1, WITHOUT_RESULTS } = process.env;
 const addresses = PORTS.split(" ").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
 const connection = BY_SENTINEL
   ? { sentinels: addresses, name: "mymaster", sentinelCommandTimeout: 1000 }
@@ -13,9 +13,13 @@ const connection = BY_SENTINEL
 const log = (error) => console.error(error.message);
 const queue = new Queue("jobs", { connection }).on("error", log);
 
+const checksum = (name, text) => crypto.createHash("md5").update(name + text).digest("hex");
+
 async function run(job) {
   if (job.name === "parent") return Object.values(await job.getChildrenValues());
-  fs.appendFileSync(RAN, `${job.name}\n`);
+  const { payload, sum } = job.data;
+  const isDamaged = payload && checksum(job.name, payload) !== sum;
+  fs.appendFileSync(RAN, `${isDamaged ? "damaged" : job.name}\n`);
   if (job.name === "broken" || (job.name === "flaky" && job.attemptsMade === 0)) {
     throw new Error(job.name);
   }
@@ -23,7 +27,7 @@ async function run(job) {
 }
 
 function work() {
-  new Worker("jobs", run, { connection, concurrency: 4 }).on("error", log);
+  new Worker("jobs", run, { connection, concurrency: Math.max(4, BATCH) }).on("error", log);
 }
 
 async function flow() {
@@ -58,9 +62,15 @@ async function produce() {
 }
 
 async function fill() {
-  for (let number = 0; ; ++number) {
-    await queue.add(`job${number}`, { payload: crypto.randomBytes(1000).toString("hex") });
-    console.log(`+job${number}`);
+  for (let number = 0; ; ) {
+    const jobs = Array.from({ length: BATCH }, () => {
+      const name = `job${number++}`;
+      const payload = crypto.randomBytes(1000).toString("hex");
+      const opts = WITHOUT_RESULTS ? { removeOnComplete: true } : {};
+      return { name, data: { payload, sum: checksum(name, payload) }, opts };
+    });
+    await queue.addBulk(jobs);
+    console.log(jobs.map(({ name }) => `+${name}`).join("\n"));
   }
 }
 

@@ -7,6 +7,7 @@ import jobs
 
 app = Celery("jobs")
 app.conf.task_acks_late = True
+app.conf.task_ignore_result = not jobs.KEEPS_RESULTS
 # By default, a job whose worker has lost its connection is delivered again only after an hour.
 app.conf.broker_transport_options = {"visibility_timeout": 15, "unacked_restore_throttle": 1}
 if jobs.SENTINELS:

@@ -32,6 +32,11 @@ def flow():
     assert Worker.count(queue=queue) == 1
 
 
+def enqueue_large(name, payload):
+    options = {} if jobs.KEEPS_RESULTS else {"result_ttl": 0}
+    queue.enqueue(jobs.run, name, payload, **options)
+
+
 if __name__ == "__main__":
     jobs.main(work, flow, lambda name: queue.enqueue(jobs.run, name, job_id=name, result_ttl=0),
-              lambda name, payload: queue.enqueue(jobs.run, name, payload))
+              enqueue_large)

@@ -2,6 +2,7 @@
 require "securerandom"
 require "sidekiq"
 require "sidekiq/api"
+require "zlib"
 
 sentinels = ENV["PORTS"].split.map { |port| { host: "127.0.0.1", port: port.to_i } }
 redis = ENV["BY_SENTINEL"] ? { url: "redis://mymaster", sentinels: } : { url: ENV["URL"] }
@@ -20,7 +21,8 @@ class Run
   sidekiq_options retry: 1
   sidekiq_retry_in { 1 }
 
-  def perform(name, _payload = nil)
+  def perform(name, payload = nil, sum = nil)
+    name = "damaged" if payload && Zlib.crc32(name + payload) != sum
     File.write(ENV["RAN"], "#{name}\n", mode: "a")
     raise name if name == "broken" || (name == "flaky" && Run.count(name) == 1)
   end
@@ -52,9 +54,10 @@ def produce
 end
 
 def fill
-  (0..).each do |number|
-    Run.perform_async("job#{number}", SecureRandom.hex(1000))
-    puts "+job#{number}"
+  (0..).each_slice(ENV.fetch("BATCH", 1).to_i) do |numbers|
+    jobs = numbers.map { |number| ["job#{number}", SecureRandom.hex(1000)] }
+    Run.perform_bulk(jobs.map { |name, payload| [name, payload, Zlib.crc32(name + payload)] })
+    puts(jobs.map { |name, _| "+#{name}" })
   end
 end
 

@@ -2,7 +2,8 @@
  * A machine that misbehaves, for one process: loaded before the C library, it adds to the wall clock,
  * makes each sync of a file take longer, and has slept, by what the control file says at that
  * moment: three 64-bit numbers, microseconds. The file is SHIM_CONTROL. While the fourth number is
- * not 0, fsync() fails.
+ * not 0, fsync() fails. The fifth is added to each read of a mapped file that misses the page cache;
+ * nothing is read ahead then, which is the worst case.
  *
  * Syncs that the process waits for are waited for longer. Those that io_uring does beside it end in
  * time, and the process hears of it later, while it goes on with other things.
@@ -16,6 +17,7 @@
 #include <stdlib.h>
 #include <sys/eventfd.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 #include <sys/timerfd.h>
 #include <sys/uio.h>
 #include <time.h>
@@ -26,6 +28,7 @@ struct control {
   volatile int64_t sync_takes_us;
   volatile int64_t slept_us;
   volatile int64_t syncs_fail;
+  volatile int64_t read_takes_us;
 };
 
 static struct control none;
@@ -84,6 +87,18 @@ static void wait_for_disk(void) {
     const struct timespec pause = {micros / 1000000, micros % 1000000 * 1000};
     nanosleep(&pause, NULL);
   }
+}
+
+int madvise(void* address, size_t bytes, int advice) {
+  enum { kPopulateRead = 22, kPollMicros = 1000 };
+  if (advice == MADV_WILLNEED && control->read_takes_us > 0) {
+    return 0;
+  }
+  for (int64_t waited = 0; advice == kPopulateRead && waited < control->read_takes_us;
+       waited += kPollMicros) {
+    usleep(kPollMicros);
+  }
+  return (int)syscall(SYS_madvise, address, bytes, advice);
 }
 
 int fdatasync(int file) {

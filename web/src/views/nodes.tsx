@@ -2,7 +2,7 @@
 import { useSignal } from '@preact/signals'
 import { ask, notAllowed } from '../api'
 import { bytes, count, duration, latency, plural, text, unknown } from '../format'
-import { diskOf, isBehind, memoryOf, nodesOf, problemOf, sentence } from '../health'
+import { diskOf, isBehind, memoryOf, nodesOf, problemOf, sentence, spillOf } from '../health'
 import { cluster, type Node } from '../live'
 import { Act, type Action } from '../parts/action'
 import { capacityText, Disk, Memory } from '../parts/capacity'
@@ -135,6 +135,8 @@ function OneNode({ node }: { node: Node }) {
         <Fact title="CPU" value={node.cpu == null ? unknown : `${node.cpu} %`} />
         <Fact title="Resident memory" value={text(bytes(node.memory))} />
         <Fact title="Memory for data" value={capacityText(memoryOf(node))} />
+        <Fact title="Spilled to disk" value={capacityText(spillOf(node))} />
+        <Fact title="Cold reads" value={node.cold_reads == null ? unknown : count(node.cold_reads)} />
         <Fact title="Disk" value={capacityText(diskOf(node))} />
         <Fact title="Disk sync, p99" value={text(latency(node.sync))} />
       </dl>

@@ -1,0 +1,198 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of which values move to disk and when, and of the commands that must not read them back.
+#include "kv/machine/value_spiller.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+#include <vector>
+
+#include "kv/machine/state.h"
+#include "redis/messages.h"
+#include "state/string_disk_test.h"
+
+namespace quorate::kv {
+namespace {
+
+constexpr uint64_t kValueBytes = 2'000;
+constexpr KeyspaceId kCacheKeyspace(1);
+
+struct CountingYielder final : state::Yielder {
+  bool maybe_yield() override { return ++calls != 0; }
+  uint64_t calls = 0;
+};
+
+class ValueSpillerTest : public ::testing::Test {
+ protected:
+  void apply(const Command& command) {
+    std::string body;
+    encode(command, body);
+    ASSERT_TRUE(machine.apply(body, {.at = now, .index = ++index, .yielder = &yielder}, nullptr));
+    disk.work();
+  }
+  void run(const std::vector<std::string_view>& words, KeyspaceId keyspace = {}) {
+    std::string commands;
+    redis::append_command(words, commands);
+    apply(RedisBatch{.keyspace = keyspace, .commands = commands, .level = state::kFormatLevel});
+  }
+  void add_strings(int count, KeyspaceId keyspace = {}) {
+    for (int number = 0; number < count; ++number) {
+      names.push_back("key" + std::to_string(number));
+      apply(Put{keyspace, names.back(), value, Expiration::with_ttl(Duration::seconds(1))});
+    }
+  }
+  void add_elements(int count, KeyspaceId keyspace = {}) {
+    for (int number = 0; number < count; ++number) {
+      run({"rpush", "list", value}, keyspace);
+    }
+  }
+  void spill_down_to(uint64_t target_bytes) {
+    budget.target_bytes = target_bytes;
+    machine.machine().report_to_spill_budget();
+    while (machine.wants_compaction()) {
+      machine.compact();
+      disk.work();
+    }
+  }
+  // Returns the number of attempts that the query has needed.
+  int attempts_of(const Query& query) {
+    std::string body;
+    encode(query, body);
+    int attempts = 1;
+    for (std::string answer; !machine.try_query(body, now, answer); answer.clear()) {
+      ++attempts;
+    }
+    return attempts;
+  }
+  [[nodiscard]] uint64_t spilled_values() const { return machine.spilled_bytes() / kValueBytes; }
+
+  state::StringDisk disk{0};
+  state::TableSpillBudget& budget = [this]() -> auto& {
+    disk.table_budget().block_bytes = 4'096;
+    return disk.table_budget();
+  }
+  ();
+  state::MachineAdapter<State> machine{State::Options{.history_bytes_max = 1'000, .disk = &disk}};
+  const std::string value = std::string(kValueBytes, 'v');
+  std::vector<std::string> names;
+  CountingYielder yielder;
+  Stamp now = Stamp::from_millis(1'000'000);
+  Index index;
+};
+
+TEST_F(ValueSpillerTest, values_spill_only_above_the_target_and_only_down_to_it) {
+  add_elements(500);
+  spill_down_to(2'000'000);
+  EXPECT_FALSE(machine.machine().table().has_spilled());
+  spill_down_to(600'000);
+  EXPECT_LE(budget.memory_bytes, 600'000u);
+  EXPECT_GE(budget.memory_bytes, 550'000u);
+}
+
+TEST_F(ValueSpillerTest, a_replay_and_a_restore_stay_near_the_limit_without_any_tick) {
+  budget.bytes_max = 500'000;
+  add_elements(1'000);
+  EXPECT_LE(machine.machine().memory_stats().used_bytes, 550'000u);
+  std::string image;
+  for (const auto source = machine.freeze(); source->next(100'000, image);) {
+  }
+  const uint64_t digest = machine.digest();
+  machine.restore_begin();
+  for (size_t at = 0; at < image.size(); at += 20'000) {
+    ASSERT_TRUE(machine.restore_piece(std::string_view(image).substr(at, 20'000)).ok());
+    disk.work();
+    ASSERT_LE(machine.machine().memory_stats().used_bytes, 550'000u);
+  }
+  ASSERT_TRUE(machine.restore_end().ok());
+  EXPECT_EQ(machine.digest(), digest);
+}
+
+TEST_F(ValueSpillerTest, a_table_with_less_than_its_share_leaves_the_work_to_the_others) {
+  add_elements(100);
+  budget.memory_bytes += 1'000'000;
+  budget.spillable_bytes += 1'000'000;
+  ++budget.spillable_tables;
+  spill_down_to(0);
+  EXPECT_EQ(spilled_values(), 0u);
+}
+
+TEST_F(ValueSpillerTest, a_keyspace_that_evicts_keeps_its_values_while_its_neighbour_spills) {
+  run({"_set", redis::kEvictionPolicySetting, "volatile-lru"}, kCacheKeyspace);
+  add_strings(100, kCacheKeyspace);
+  add_elements(100, kCacheKeyspace);
+  add_elements(100);
+  spill_down_to(0);
+  EXPECT_NEAR(spilled_values(), 99, 2);
+  EXPECT_EQ(budget.spillable_bytes, 0u) << "the cache's values must count against the limit";
+  run({"_set", redis::kEvictionPolicySetting, "noeviction"}, kCacheKeyspace);
+  spill_down_to(0);
+  EXPECT_NEAR(spilled_values(), 299, 3);
+}
+
+TEST_F(ValueSpillerTest, a_failing_disk_stops_the_spilling_until_a_retry_succeeds) {
+  add_elements(3'000);
+  disk.is_full = true;
+  budget.target_bytes = 0;
+  for (int tick = 0; tick < 10; ++tick) {
+    machine.compact();
+    disk.work();
+  }
+  EXPECT_GT(budget.spillable_bytes, 3'000'000u);
+  disk.is_full = false;
+  budget.blocks.retry_bytes = 0;
+  spill_down_to(0);
+  EXPECT_GT(spilled_values(), 2'990u);
+}
+
+TEST_F(ValueSpillerTest, metadata_and_the_deletion_of_whole_databases_need_no_read) {
+  add_strings(50);
+  add_elements(50);
+  run({"hset", "hash", "field", value});
+  add_strings(3, kCacheKeyspace);  // these fill the last block
+  spill_down_to(0);
+  for (const std::string_view command : {"exists", "ttl", "type", "llen"}) {
+    for (const std::string_view key : {"key1", "hash", "list"}) {
+      run({command, key});
+    }
+  }
+  EXPECT_EQ(attempts_of(Scan{.with_values = false}), 1);
+  apply(Flush{});
+  apply(SweepDeleted{1'000});
+  apply(SweepDeleted{1'000});
+  EXPECT_LE(spilled_values(), 3u);
+  EXPECT_EQ(budget.blocks.reads, 0u);
+}
+
+TEST_F(ValueSpillerTest, a_query_gives_up_after_a_few_blocking_reads_and_continues_later) {
+  add_strings(300);
+  add_elements(100);
+  spill_down_to(0);
+  std::vector<std::string_view> mget = {"mget"};
+  mget.insert(mget.end(), names.begin(), names.begin() + 100);
+  for (const auto& words : {mget, {"lrange", "list", "0", "-1"}}) {
+    std::string commands;
+    redis::append_command(words, commands);
+    EXPECT_GE(attempts_of(RedisBatch{.commands = commands}), 6);
+  }
+  EXPECT_GE(attempts_of(GetMany{.keys = {names.begin() + 100, names.begin() + 200}}), 6);
+  EXPECT_GE(attempts_of(Scan{.limit = 1'000, .with_values = true}), 6);
+}
+
+TEST_F(ValueSpillerTest, a_command_yields_after_each_cold_value) {
+  add_strings(100);
+  add_elements(100);
+  std::string put;
+  encode(Command(Put{{}, "key", "value"}), put);
+  EXPECT_EQ(machine.execution_mode_of(put), ExecutionMode::kShort);
+  spill_down_to(0);
+  EXPECT_EQ(machine.execution_mode_of(put), ExecutionMode::kLong);
+  now = now + Duration::seconds(2);
+  yielder.calls = 0;
+  apply(ExpireDue{now, 1'000});
+  EXPECT_GE(std::exchange(yielder.calls, 0), 100u);
+  run({"lrem", "list", "0", "missing"});
+  EXPECT_GE(yielder.calls, 100u);
+}
+
+}  // namespace
+}  // namespace quorate::kv
