@@ -103,7 +103,8 @@ class Bench:
         folder = self.directory / name
         folder.mkdir()
         environment = {"WITHOUT_FORK": "1", "WITHOUT_RESULTS": "1", "BATCH": "100"}
-        with self.cluster() as cluster, Program(FRAMEWORKS[name](), folder, **environment) as program:
+        with self.cluster() as cluster, \
+                Program(FRAMEWORKS[name](), folder, **environment) as program:
             nodes = list(cluster.start().nodes.values())
             ports = [node.resp for node in nodes]
             program.start("fill", ports).wait()
@@ -184,7 +185,8 @@ class Bench:
         with self.cluster(1) as cluster:
             node = cluster.start().nodes[1]
             restore = subprocess.Popen([BINARY, "restore", backup, "--node",
-                                        f"127.0.0.1:{node.http}"], stdout=subprocess.DEVNULL)
+                                        f"127.0.0.1:{node.http}"], stdout=subprocess.DEVNULL,
+                                       stderr=subprocess.DEVNULL)
             with self.reporting_heap("a restore", lambda: [node.process, restore]):
                 assert restore.wait() == 0
             drain(connect(node), self.count)
@@ -194,7 +196,8 @@ class Bench:
     def take_snapshot(cluster):
         """Lets the log grow until every node has taken a snapshot."""
         def counts():
-            return [metric(node, "quorate_node_snapshots_taken_total") for node in cluster.running()]
+            return [metric(node, "quorate_node_snapshots_taken_total")
+                    for node in cluster.running()]
         client, before = connect(cluster.leader()), counts()
         while any(now == then for now, then in zip(counts(), before)):
             for _ in range(16):
@@ -278,7 +281,8 @@ class Bench:
                     "LREM": lambda: client.lrem("list", 0, "missing") == 0,
                     "a script": lambda: client.eval(script, 0) is None,
                     "a snapshot": lambda: self.take_snapshot(cluster) or True,
-                    "mass expiry": lambda: wait(lambda: client.dbsize() == 4_001, "no expiry")}.items():
+                    "mass expiry": lambda: wait(lambda: client.dbsize() == 4_001, "no expiry"),
+            }.items():
                 self.report_stall(cluster, leader, name, action)
             report("elections with the slow disk", changes_of_leaders(cluster) - elections)
 

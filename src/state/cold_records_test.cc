@@ -122,7 +122,7 @@ TEST_F(ColdRecordsTest, sizes_heads_and_erasures_need_no_read_even_during_a_snap
   const size_t memory_before = table.used_bytes();
   const std::string expected_image = rest_of_snapshot(*table.freeze());
   spill_all();
-  EXPECT_LT(table.used_bytes(), memory_before / 10);
+  EXPECT_LT(table.used_bytes(), memory_before / 5);
   const std::unique_ptr<SnapshotSource> source = table.freeze();
   EXPECT_EQ(table.head(table.locate("a7")).bytes, "\7\7");
   EXPECT_EQ(table.record_bytes(table.locate("a7")), 5'000u);

@@ -20,6 +20,7 @@ MIB = 1 << 20
 LIMIT, JOB_BYTES, BATCH = 16 * MIB, 4_096, 64
 SETTINGS = {**STEADY, "cluster.groups": 1, "cluster.partitions": 1, "memory.state_max": "16MiB",
             "storage.segment_bytes": "4MiB", "storage.snapshot_log_bytes": "8MiB"}
+WITH_SNAPSHOTS = {**SETTINGS, "storage.snapshot_state_percent": 50}
 
 
 def connect(node):
@@ -69,7 +70,7 @@ def wait_until_spilled(node, mebibytes):
 
 def test_a_backlog_of_four_memory_limits_survives_kills_a_transfer_and_a_restore(directory):
     backup = f"{directory}/backup.qb"
-    with Cluster(f"{directory}/source", 3, SETTINGS) as cluster:
+    with Cluster(f"{directory}/source", 3, WITH_SNAPSHOTS) as cluster:
         nodes = cluster.start().nodes
         count = push(connect(nodes[1]), 64)
         wait_until(lambda: metric(nodes[1], "quorate_node_snapshots_taken_total") > 0)
@@ -122,18 +123,9 @@ def test_nothing_spills_below_three_quarters_of_the_limit_or_in_a_cache(director
         client = connect(node)
         push(client, 10)
         client.config_set("maxmemory-policy", "allkeys-lru")
-        for number in range(24 * MIB // JOB_BYTES):
-            while not accepts(lambda: client.set(f"key{number}", job(number))):
-                pass
+        set_strings(client, 24 * MIB // JOB_BYTES)
         wait_until(lambda: client.info("stats")["evicted_keys"] > 0)
         assert not spill_files(node)
-
-
-def accepts(write):
-    """A write may have to wait for eviction."""
-    with contextlib.suppress(redis.ResponseError):
-        return write()
-    return False
 
 
 def test_a_damaged_spill_file_ends_the_node_and_a_restart_repairs_it(directory):
@@ -171,7 +163,7 @@ def test_a_node_answers_while_its_commands_wait_for_a_slow_disk(directory):
         client = connect(node)
         set_strings(client, 8_192)
         wait_until_spilled(node, 16)
-        machines[node].make_cold_reads_take(0.002)
+        machines[node].make_cold_reads_take(0.003)
         batches = [[f"key{number}" for number in range(first, first + 512)]
                    for first in (0, 1_024, 2_048)]
         script = "for _, key in ipairs(KEYS) do redis.call('get', key) end"
@@ -182,7 +174,7 @@ def test_a_node_answers_while_its_commands_wait_for_a_slow_disk(directory):
             sender.start()
             counts = set()
             while sender.is_alive():
-                counts.add(connect(node).info("memory")["cold_reads"])
+                counts.add(metric(node, "quorate_state_cold_reads_total"))
             wait_until(lambda: metric(node, "quorate_state_cold_reads_total") > 0)
             skip_without_disk(node)
             assert len(counts) > 2, command[0]
@@ -202,7 +194,8 @@ def test_the_other_nodes_take_over_from_a_leader_that_hangs_in_a_cold_read(direc
         changes = changes_of_leaders(cluster)
         machines[leader].make_cold_reads_take(3_600)
         drop_page_cache(leader)
-        with contextlib.closing(connect(leader).connection_pool.get_connection()) as link:
+        with connect(leader) as client:
+            link = client.connection_pool.get_connection()
             link.send_command("LINDEX", "jobs", 100)
             wait_until(lambda: follower.status()["groups"][1]["leader"] not in (0, leader.number))
             assert connect(follower).rpush("jobs", job(count)) == count + 1
@@ -238,7 +231,8 @@ def test_the_default_limit_is_reached_before_the_disk_reserve_and_a_full_disk_lo
         # The restart deletes the spill files. This takes their room, so its replay cannot spill.
         shutil.rmtree(node.data / "spill")
         with ballast.open("ab") as file:
-            os.posix_fallocate(file.fileno(), file.tell(), shutil.disk_usage(ballast).free - 8 * MIB)
+            free = shutil.disk_usage(ballast).free
+            os.posix_fallocate(file.fileno(), file.tell(), free - 8 * MIB)
         cluster.start()
         assert_jobs(connect(node), count)
         wait_until(lambda: "spill files cannot be written" in node.log_text())
@@ -259,7 +253,7 @@ def test_spilled_values_count_as_memory_until_the_upgrade_is_finalized(directory
         node.binary = BINARY
         cluster.start()
         assert push_until_refused(node) * JOB_BYTES < LIMIT
-        subprocess.run([BINARY, "cluster", "upgrade", "finalize", "--yes", "--node",
+        subprocess.run([BINARY, "cluster", "upgrade", "finalize", "--node",
                         f"127.0.0.1:{node.http}"], check=True, timeout=60)
         wait_until(lambda: accepts_push(connect(node)))
         push(connect(node), 32)
