@@ -131,8 +131,9 @@ class Bench:
         """Every second kill hits the leader. The drain has ended after a minute without a job."""
         kills, done, progressed_at = 0, 0, time.monotonic()
         while done < count and time.monotonic() - progressed_at < 60:
-            time.sleep(2)
-            if (now_done := len(program.runs())) > done:
+            time.sleep(2 + count / 100_000)
+            now_done = len(set((program.directory / "ran").read_bytes().split()))
+            if now_done > done:
                 done, progressed_at = now_done, time.monotonic()
             if kills < KILLS and done >= count * (kills + 1) // (2 * KILLS):
                 victim = cluster.followers()[0] if kills % 2 else cluster.leader()

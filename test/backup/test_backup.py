@@ -12,6 +12,7 @@ import redis
 from backups import SHAPES, acquire, contents, http_to, run
 from cluster import BINARY, STEADY, Cluster
 from proxy import Proxy
+from spill import NO_SPILLING
 from workers import nodes_of
 
 
@@ -340,7 +341,7 @@ def test_a_backup_that_does_not_fit_into_memory_changes_nothing(directory, tmp_p
         for number in range(96):
             assert http.put(f"/v1/kv/{number}", content=os.urandom(1 << 20)).is_success
         assert run(large, "backup", path).returncode == 0
-    with Cluster(f"{directory}/small", count=1, settings={"memory.state_max": "16MiB"}) as small:
+    with Cluster(f"{directory}/small", 1, {**NO_SPILLING, "memory.state_max": "16MiB"}) as small:
         done = run(small.start(), "restore", path)
         assert done.returncode == 1 and b"does not fit" in done.stderr, done
         assert not contents(small)
@@ -513,7 +514,7 @@ def test_a_misspelt_backup_subcommand_gets_a_suggestion_and_writes_no_file(
 
 def test_a_restore_that_meets_the_memory_limit_leaves_no_temporary_key(directory, tmp_path):
     path = str(tmp_path / "all.qb")
-    with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
+    with Cluster(directory, 1, {**NO_SPILLING, "cluster.partitions": 1}) as cluster:
         client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
         for _ in range(120):
             client.rpush("list", *(os.urandom(8_000) for _ in range(100)))

@@ -19,6 +19,7 @@ from bystander import Bystanders
 from cluster import STEADY, Cluster
 from node_metrics import changes_of_leaders
 from redis_link import command
+from spill import NO_SPILLING
 from stopwatch import Stopwatch, slowness
 from usage import most_resident, resident
 from waiting import wait_until, wait_until_read
@@ -513,7 +514,7 @@ def test_transaction_size_limits_do_not_apply_to_a_forwarded_pipeline(steady):
 
 
 def test_a_node_low_on_memory_refuses_only_writes_that_add_data(directory, keep):
-    with Cluster(directory, settings={**STEADY, "memory.state_max": "128MiB"}) as made:
+    with Cluster(directory, 3, {**STEADY, **NO_SPILLING, "memory.state_max": "128MiB"}) as made:
         node = made.start().running()[0]
         client = node.client(30)
         value = "x" * (1 << 20)

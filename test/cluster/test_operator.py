@@ -19,6 +19,7 @@ import redis
 from cluster import BINARY, IS_SANITIZED, Cluster
 from locking import quorate
 from node_metrics import metric
+from spill import NO_SPILLING
 
 VALUES = 48
 VALUE_BYTES = 1_000_000
@@ -135,7 +136,7 @@ def test_a_queue_at_the_memory_limit_refuses_messages_while_keys_and_locks_work(
 
 
 def test_at_the_limit_a_value_may_shrink_and_freed_memory_returns_to_the_system(directory):
-    with Cluster(directory, count=1, settings={"memory.state_max": "192MiB"}) as cluster:
+    with Cluster(directory, 1, {**NO_SPILLING, "memory.state_max": "192MiB"}) as cluster:
         node = cluster.start().nodes[1]
         client = redis.Redis(port=node.resp)
         assert client.info("memory")["maxmemory"] == 192 << 20

@@ -29,7 +29,7 @@ from loop_disk import Disk, cut_power
 from machine import Machine, build
 from membership import children, wait_until_spread
 from network import Network, inside
-from spill import EVERYTHING, spilled_bytes
+from spill import SPILL_EVERYTHING, spilled_bytes
 from waiting import wait_until
 
 RESPONSE_WITHIN = 60
@@ -752,7 +752,7 @@ class Spilled(KeyspaceKind):
 
     def __init__(self, directory):
         super().__init__(directory)
-        self.settings = {**self.settings, **EVERYTHING}
+        self.settings = {**self.settings, **SPILL_EVERYTHING}
 
     def rounds(self, count=10):
         for number in super().rounds(count):

@@ -9,10 +9,11 @@ import redis
 from cluster import BINARY, STEADY, Cluster
 from node_metrics import metric
 from redis_random import real_redis
+from spill import NO_SPILLING
 from waiting import wait_until
 
 MIB = 1 << 20
-ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
+ONE_PARTITION = {**STEADY, **NO_SPILLING, "cluster.partitions": 1}
 VALUE = "v" * 900
 
 

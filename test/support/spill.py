@@ -5,7 +5,8 @@ import os
 
 from node_metrics import metric
 
-EVERYTHING = {"storage.spill_memory_percent": 0}
+NO_SPILLING = {"storage.spill_max": 0}
+SPILL_EVERYTHING = {"storage.spill_memory_percent": 0}
 
 
 def spilled_bytes(node):

@@ -16,7 +16,7 @@ class KvIndexes : public ::testing::Test {
   // Writes a key as KeyStore::write() does.
   void set(std::string_view key, std::string_view value, Stamp expires = Stamp::never()) {
     const TableKey table_key(kShop, RecordKind::kKey, key);
-    (void)indexes.plan_updates(kShop, key, live_record(table, table_key, {}).item.value, value);
+    (void)indexes.plan_updates(kShop, key, live_head(table, table_key, {}).item.value, value);
     table.put(table.locate(table_key.view()),
               {KeyHeader(Revision(1), Revision(1), 1, {expires}).view(), value});
     indexes.write_planned_updates();

@@ -175,7 +175,7 @@ TEST_F(ValueSpillerTest, a_query_gives_up_after_a_few_blocking_reads_and_continu
     EXPECT_GE(attempts_of(RedisBatch{.commands = commands}), 6);
   }
   EXPECT_GE(attempts_of(GetMany{.keys = {names.begin() + 100, names.begin() + 200}}), 6);
-  EXPECT_GE(attempts_of(Scan{.limit = 1'000, .with_values = true}), 6);
+  EXPECT_GE(attempts_of(Scan{.with_values = true, .limit = 1'000}), 6);
 }
 
 TEST_F(ValueSpillerTest, a_command_yields_after_each_cold_value) {
