@@ -418,6 +418,12 @@ void xsetid(Call& call) {
   Call::require(
       entries_added.value_or(stream.count) >= stream.count,
       "ERR The entries_added specified in XSETID is smaller than the target stream length");
+  // A lower ID lets XADD give other contents to old IDs. So the stream becomes a new key, as after
+  // a RENAME, and a client that follows its changes knows that it must read all entries again.
+  constexpr FormatLevel kRecreationLevel{5};
+  if (id < stream.last_id && stream.count > 0 && call.context.level >= kRecreationLevel.number()) {
+    call.store().remove(call.db_key(stream.key()), /*keeps_rows=*/true);
+  }
   stream.last_id = id;
   stream.entries_added = entries_added.value_or(stream.entries_added);
   if (max_deleted_id != kSmallestId) {
