@@ -3,15 +3,13 @@
 import os
 import pathlib
 import re
-import shutil
 import subprocess
-import sys
 
 import pytest
 
 from backups import contents, http_to
-from cluster import BINARY, Cluster, free_port
-from waiting import wait_until
+from cluster import BINARY, Cluster
+from minio_server import PASSWORD, USER, Minio
 from workers import nodes_of
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -19,16 +17,10 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 @pytest.mark.soak
 def test_a_backup_is_encrypted_uploaded_and_restored(directory, tmp_path):
-    path = subprocess.run([sys.executable, ROOT / "bench/peers.py", "minio"], check=True,
-                          stdout=subprocess.PIPE, text=True).stdout.strip()
-    if shutil.which("minio", path=path) is None:
-        pytest.skip("not on this machine: minio, or micromamba to fetch it")
-    address = f"127.0.0.1:{free_port()}"
-    remote = {"TYPE": "s3", "PROVIDER": "Minio", "ENDPOINT": f"http://{address}",
-              "ACCESS_KEY_ID": "operator", "SECRET_ACCESS_KEY": "a long secret"}
-    environment = {"PATH": f"{os.path.dirname(BINARY)}:{path}", "HOME": str(tmp_path),
-                   "MINIO_ROOT_USER": "operator", "MINIO_ROOT_PASSWORD": "a long secret",
-                   "MINIO_BROWSER": "off", "MINIO_UPDATE": "off",
+    minio = Minio(directory)
+    remote = {"TYPE": "s3", "PROVIDER": "Minio", "ENDPOINT": f"http://{minio.address}",
+              "ACCESS_KEY_ID": USER, "SECRET_ACCESS_KEY": PASSWORD}
+    environment = {"PATH": f"{os.path.dirname(BINARY)}:{minio.path}", "HOME": str(tmp_path),
                    **{f"RCLONE_CONFIG_S3_{name}": value for name, value in remote.items()}}
 
     def shell(script, cluster):
@@ -37,17 +29,12 @@ def test_a_backup_is_encrypted_uploaded_and_restored(directory, tmp_path):
 
     guide = (ROOT / "docs/guide/backup.md").read_text()
     upload, check, download = re.findall(r"^.*rclone r?cat .*$", guide, re.M)
-    with subprocess.Popen(["minio", "server", "--quiet", "--address", address, f"{directory}/s3"],
-                          env=environment) as server:
-        try:
-            with Cluster(f"{directory}/source") as source, http_to(source.start()) as http:
-                for number in range(24):  # enough for an upload in several parts
-                    assert http.put(f"/v1/kv/{number}", content=os.urandom(1 << 20)).is_success
-                wait_until(lambda: shell("rclone mkdir s3:backups", source).returncode == 0)
-                keys = "age-keygen -o backup.key; age-keygen -y backup.key > backup.pub"
-                assert shell(f"{keys}; {upload}; {check}", source).returncode == 0
-                with Cluster(f"{directory}/target", count=1) as target:
-                    assert shell(download, target.start()).returncode == 0
-                    assert contents(target) == contents(source)
-        finally:
-            server.kill()
+    with minio, Cluster(f"{directory}/source") as source, http_to(source.start()) as http:
+        for number in range(24):  # enough for an upload in several parts
+            assert http.put(f"/v1/kv/{number}", content=os.urandom(1 << 20)).is_success
+        assert minio.request("PUT", "/backups").is_success
+        keys = "age-keygen -o backup.key; age-keygen -y backup.key > backup.pub"
+        assert shell(f"{keys}; {upload}; {check}", source).returncode == 0
+        with Cluster(f"{directory}/target", count=1) as target:
+            assert shell(download, target.start()).returncode == 0
+            assert contents(target) == contents(source)

@@ -13,6 +13,7 @@ import redis
 
 from cluster import BINARY, Cluster
 from flink_gateway import Gateway
+from minio_server import Minio
 from s3_store import Store
 from stream_cluster import (QUERY, SOURCE, TABLES, Workers, accept_tables, kill_one, produce,
                             quorate, read_results, status, submit, undisturbed, wait_for)
@@ -118,15 +119,18 @@ def test_a_job_writes_all_its_rows_to_a_named_keyspace_despite_kills(tmp_path, d
         keep(cluster)
 
 
-def test_large_state_is_stored_in_s3(tmp_path, directory, keep):
-    """Each row has its own key, so the state is several megabytes. Each worker is killed once."""
-    script = """
+# Each row has its own key, so the state is several megabytes.
+LARGE_STATE = """
       CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 200000,
                                             rows_per_second = 30000);
       CREATE TABLE total (keys BIGINT, n HUGEINT)
         WITH (connector = 'keys', key = '''total''', value = 'keys || '' '' || n');
       INSERT INTO total SELECT count(*), sum(n) FROM
         (SELECT n, count(*) FROM numbers GROUP BY n);"""
+
+
+def test_large_state_is_stored_in_s3(tmp_path, directory, keep):
+    """Each worker is killed once."""
     with Store() as store, Cluster(directory, count=1) as cluster:
         cluster.start()
         store.page = 2  # as if there were thousands of objects
@@ -134,7 +138,7 @@ def test_large_state_is_stored_in_s3(tmp_path, directory, keep):
         try:
             with Workers(cluster, tmp_path) as workers:
                 workers.start("--checkpoints", "s3://states/of/jobs")
-                submit(cluster, tmp_path, "many", script)
+                submit(cluster, tmp_path, "many", LARGE_STATE)
                 for _ in range(2):
                     seen = store.written
                     wait_until(lambda at=seen: store.written > at + 1)
@@ -153,6 +157,32 @@ def test_large_state_is_stored_in_s3(tmp_path, directory, keep):
         with redis.Redis(port=cluster.running()[0].resp, decode_responses=True) as client:
             assert client.get("total") == f"200000 {sum(range(200000))}"
         keep(cluster)
+
+
+@pytest.mark.soak
+def test_checkpoints_are_stored_in_minio_with_temporary_credentials(tmp_path, directory,
+                                                                    monkeypatch):
+    def stored():
+        return set((minio.folder / "states").rglob("xl.meta"))
+
+    with Minio(directory) as minio, Cluster(f"{directory}/cluster", count=1) as cluster:
+        assert minio.request("PUT", "/states").is_success
+        for name, value in minio.temporary_credentials().items():
+            monkeypatch.setenv(name, value)
+        with Workers(cluster.start(), tmp_path) as workers:
+            workers.start("--checkpoints", "s3://states/jobs")
+            submit(cluster, tmp_path, "many", LARGE_STATE.replace("30000", "10000"))
+            first = wait_until(stored)
+            wait_until(lambda: stored() - first)
+            victim = workers.running.pop()
+            victim.kill()
+            victim.wait()
+            workers.start("--checkpoints", "s3://states/jobs")
+            assert wait_for(cluster, "many", "finished")["attempt"] >= 2
+            with redis.Redis(port=cluster.running()[0].resp, decode_responses=True) as client:
+                assert client.get("total") == f"200000 {sum(range(200000))}"
+            quorate(cluster, "delete", "many")
+            wait_until(lambda: not stored())
 
 
 @pytest.mark.parametrize("threads", [1, 3])

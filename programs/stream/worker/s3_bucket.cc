@@ -68,16 +68,19 @@ std::map<std::string, std::string> signed_headers(const S3Request& request,
   const std::string time(text, std::strftime(text, sizeof(text), "%Y%m%dT%H%M%SZ", &utc));
   const std::string day = time.substr(0, 8);
   const std::string body_hash = hex(sha256(request.body));
-  constexpr std::string_view kSignedHeaders = "host;x-amz-content-sha256;x-amz-date";
-  std::string canonical;
-  for (const std::string_view part :
-       {request.method, std::string_view("\n"), request.path, std::string_view("\n"), request.query,
-        std::string_view("\nhost:"), request.host, std::string_view("\nx-amz-content-sha256:"),
-        std::string_view(body_hash), std::string_view("\nx-amz-date:"), std::string_view(time),
-        std::string_view("\n\n"), kSignedHeaders, std::string_view("\n"),
-        std::string_view(body_hash)}) {
-    canonical += part;
+  std::map<std::string, std::string> headers = {{"x-amz-content-sha256", body_hash},
+                                                {"x-amz-date", time}};
+  if (!credentials.session_token.empty()) {
+    headers.emplace("x-amz-security-token", credentials.session_token);
   }
+  std::string canonical = std::string(request.method) + "\n" + std::string(request.path) + "\n" +
+                          std::string(request.query) + "\nhost:" + std::string(request.host) + "\n";
+  std::string names = "host";
+  for (const auto& [name, value] : headers) {  // in the required order, which is alphabetical
+    canonical += name + ":" + value + "\n";
+    names += ";" + name;
+  }
+  canonical += "\n" + names + "\n" + body_hash;
   const std::string scope = day + "/" + credentials.region + "/s3/aws4_request";
   std::string key = "AWS4" + credentials.secret;
   for (const std::string_view part : {std::string_view(day), std::string_view(credentials.region),
@@ -86,11 +89,10 @@ std::map<std::string, std::string> signed_headers(const S3Request& request,
   }
   const std::string signature =
       hex(hmac(key, "AWS4-HMAC-SHA256\n" + time + "\n" + scope + "\n" + hex(sha256(canonical))));
-  return {{"x-amz-content-sha256", body_hash},
-          {"x-amz-date", time},
-          {"Authorization", "AWS4-HMAC-SHA256 Credential=" + credentials.key_id + "/" + scope +
-                                ", SignedHeaders=" + std::string(kSignedHeaders) +
-                                ", Signature=" + signature}};
+  headers.emplace("Authorization", "AWS4-HMAC-SHA256 Credential=" + credentials.key_id + "/" +
+                                       scope + ", SignedHeaders=" + names +
+                                       ", Signature=" + signature);
+  return headers;
 }
 
 namespace {
@@ -157,7 +159,7 @@ std::vector<std::string> xml_element_texts(std::string_view xml, const std::stri
 
 S3Bucket::S3Bucket()
     : credentials_{getenv_or("AWS_ACCESS_KEY_ID", ""), getenv_or("AWS_SECRET_ACCESS_KEY", ""),
-                   region()},
+                   region(), getenv_or("AWS_SESSION_TOKEN", "")},
       host_(host_of(endpoint())),
       http_({.nodes = {host_},
              .timeout = kTimeout,

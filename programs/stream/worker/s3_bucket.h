@@ -2,7 +2,7 @@
 // S3Bucket: a client for S3 and compatible stores, such as MinIO or Ceph.
 //
 // It is configured by the standard environment variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,
-// AWS_REGION (default: us-east-1) and AWS_ENDPOINT_URL (default: AWS).
+// AWS_SESSION_TOKEN, AWS_REGION (default: us-east-1) and AWS_ENDPOINT_URL (default: AWS).
 #pragma once
 
 #include <ctime>
@@ -23,6 +23,7 @@ struct S3Credentials {
   std::string key_id;
   std::string secret;
   std::string region;
+  std::string session_token;  // empty unless the credentials are temporary
 };
 
 struct S3Request {
