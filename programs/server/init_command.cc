@@ -10,6 +10,7 @@
 #include <filesystem>
 #include <iostream>
 #include <map>
+#include <numeric>
 #include <set>
 #include <sstream>
 
@@ -44,8 +45,9 @@ is valid for all of them.
                     name of a load balancer. A stopping node sends Redis clients
                     to the first one, which may be HOST:PORT. Default port: 7001
   --add             prepare one more machine for the cluster in DIR. It gets the
-                    --hosts of the other nodes
-  --replace N       that machine replaces node N, and may have its name
+                    --hosts and the settings in the folder of the newest node
+  --replace N       that machine replaces node N, gets its settings and its zone,
+                    and may have its name
   --node N          the number of that node. Default: the next free one in DIR
 
 Copy DIR/node-N to machine N, and run its script 'install' there as root. Keep
@@ -89,7 +91,8 @@ systemctl enable --now quorate
 struct ClusterInitSpec {
   // The names of each node's machine, by the node's number. The first name is advertised.
   std::map<uint32_t, std::vector<std::string>> machines;
-  uint32_t added_node = 0;  // the node that joins the others; zero in a new cluster
+  uint32_t added_node = 0;                  // the node that joins the others; zero in a new cluster
+  std::map<uint32_t, uint16_t> http_ports;  // as read from existing folders
   std::vector<std::string> shared_hosts;
   std::optional<Address> load_balancer;
   std::string directory;
@@ -98,6 +101,9 @@ struct ClusterInitSpec {
 
   [[nodiscard]] Address address(uint32_t node, uint16_t port) const {
     return {machines.at(node).front(), port};
+  }
+  [[nodiscard]] Address http_address(uint32_t node) const {
+    return address(node, http_ports.contains(node) ? http_ports.at(node) : kInitHttpPort);
   }
   [[nodiscard]] std::string folder(uint32_t node) const {
     return directory + "/node-" + std::to_string(node);
@@ -154,9 +160,13 @@ Status check_new_cluster(const ClusterInitSpec& cluster) {
   return Status::success();
 }
 
-std::string listener_section(std::string_view name, const Address& advertised) {
+Address listen_address_for(const Address& advertised) {
   const char* const wildcard = advertised.host.find(':') == std::string::npos ? "0.0.0.0" : "::";
-  const Address listen = advertised.is_loopback() ? advertised : Address{wildcard, advertised.port};
+  return advertised.is_loopback() ? advertised : Address{wildcard, advertised.port};
+}
+
+std::string listener_section(std::string_view name, const Address& advertised) {
+  const Address listen = listen_address_for(advertised);
   return "\n[" + std::string(name) + "]\nlisten = \"" + listen.text() + "\"\nadvertise = \"" +
          advertised.text() + "\"\n";
 }
@@ -175,18 +185,12 @@ std::string config_of_node(const ClusterInitSpec& cluster, uint32_t node) {
     text += "load_balancer = \"" + cluster.load_balancer->text() + "\"\n";
   }
   text += listener_section("raft", cluster.address(node, kInitRaftPort));
-  text +=
-      "\n[cluster]\nid = " + cluster.id + (cluster.added_node == 0 ? "\nnodes = [" : "\njoin = [");
+  text += "\n[cluster]\nid = " + cluster.id + "\nnodes = [";
   const char* separator = "";
   for (const auto& [other, hosts] : cluster.machines) {
-    std::string entry = cluster.address(other, kInitHttpPort).text();
-    if (cluster.added_node == 0) {
-      entry = std::to_string(other) + "=" + cluster.address(other, kInitRaftPort).text() +
-              ",http=" + entry;
-    }
-    if (other != cluster.added_node) {
-      text += std::exchange(separator, ",\n         ") + ("\"" + entry + "\"");
-    }
+    text += std::exchange(separator, ",\n         ") + ("\"" + std::to_string(other)) + "=" +
+            cluster.address(other, kInitRaftPort).text() +
+            ",http=" + cluster.http_address(other).text() + "\"";
   }
   return text +
          "]\n\n[tls]\ndirectory = \"/etc/quorate\"\n"
@@ -204,7 +208,7 @@ Status make_private_directory(const std::string& path) {
 }
 
 // REQUIRES: the node's folder exists.
-Status write_node_files(const ClusterInitSpec& cluster, uint32_t node) {
+Status write_node_files(const ClusterInitSpec& cluster, uint32_t node, const std::string& config) {
   const std::string name = "node-" + std::to_string(node);
   const std::string folder = cluster.folder(node);
   std::vector<std::string> hosts = cluster.machines.at(node);
@@ -214,7 +218,7 @@ Status write_node_files(const ClusterInitSpec& cluster, uint32_t node) {
   RETURN_IF_ERROR(authority);
   RETURN_IF_ERROR(write_new_file(folder + "/ca.pem", *authority, 0644));
   RETURN_IF_ERROR(write_new_file(folder + "/root.token", cluster.root_token + "\n", 0600));
-  RETURN_IF_ERROR(write_new_file(folder + "/quorate.conf", config_of_node(cluster, node), 0644));
+  RETURN_IF_ERROR(write_new_file(folder + "/quorate.conf", config, 0644));
   return write_new_file(folder + "/install", kInstallScript, 0755);
 }
 
@@ -235,7 +239,7 @@ std::string quoted_for_shell(std::string_view word) {
 std::string client_variables(const ClusterInitSpec& cluster) {
   std::string nodes;
   for (const auto& [node, hosts] : cluster.machines) {
-    nodes += (nodes.empty() ? "" : ",") + cluster.address(node, kInitHttpPort).text();
+    nodes += (nodes.empty() ? "" : ",") + cluster.http_address(node).text();
   }
   std::error_code error;
   const std::filesystem::path directory = std::filesystem::absolute(cluster.directory, error);
@@ -248,7 +252,7 @@ Status write_cluster_files(const ClusterInitSpec& cluster) {
   RETURN_IF_ERROR(ensure_authority(cluster.directory));
   for (const auto& [node, hosts] : cluster.machines) {
     RETURN_IF_ERROR(make_private_directory(cluster.folder(node)));
-    RETURN_IF_ERROR(write_node_files(cluster, node));
+    RETURN_IF_ERROR(write_node_files(cluster, node, config_of_node(cluster, node)));
   }
   RETURN_IF_ERROR(
       write_new_file(cluster.directory + "/root.token", cluster.root_token + "\n", 0600));
@@ -284,8 +288,9 @@ Result<std::set<std::string>> read_node_folder(uint32_t node, ClusterInitSpec& c
   RETURN_IF_ERROR(text);
   const Result<Config> config = load_config({*text, path, {}, {}});
   RETURN_IF_ERROR(config);
-  cluster.machines[node] = {config->http_advertise.value_or(config->http_listen).host};
-  cluster.id = std::to_string(config->cluster_id);
+  const Address http = config->http_advertise.value_or(config->http_listen);
+  cluster.machines[node] = {http.host};
+  cluster.http_ports[node] = http.port;
   if (config->resp_load_balancer.has_value()) {
     cluster.load_balancer = config->resp_load_balancer;
   }
@@ -334,6 +339,145 @@ Status read_cluster_files(ClusterInitSpec& cluster) {
   return Status::success();
 }
 
+// Derives the configuration of the added node from the file of another node, its model. Only the
+// settings that name a machine change, so the operator's other settings and comments remain.
+class ConfigCopier {
+ public:
+  ConfigCopier(const ClusterInitSpec& cluster, uint32_t model) : cluster_(cluster), model_(model) {}
+
+  Result<std::string> run() {
+    const Result<std::string> text = system::read_file(cluster_.folder(model_) + "/quorate.conf");
+    RETURN_IF_ERROR(text);
+    std::istringstream input(*text);
+    for (std::string line; std::getline(input, line);) {
+      lines_.push_back(line + "\n");
+    }
+    file_ = parse_config_file(*text, "quorate.conf");
+    for (const ParsedSetting& setting : file_.settings) {
+      rewrite(setting);
+    }
+    const std::string result = std::accumulate(lines_.begin(), lines_.end(), std::string());
+    const Result<Config> config = load_config({result, "the new quorate.conf", {}, {}});
+    RETURN_IF_ERROR(config);
+    if (config->node != cluster_.added_node || !has("http.advertise")) {
+      return Status(Code::kInvalidArgument,
+                    cluster_.folder(model_) + "/quorate.conf must set node and http.advertise");
+    }
+    return result;
+  }
+
+  std::vector<std::string> omitted;  // the settings that the operator must choose for this machine
+
+ private:
+  static std::string quote(const std::string& text) { return "\"" + text + "\""; }
+  static size_t line_of(const ParsedSetting& setting) {
+    return std::stoul(setting.origin.substr(setting.origin.rfind(':') + 1)) - 1;
+  }
+  [[nodiscard]] bool has(std::string_view name) const {
+    return std::ranges::count(file_.settings, name, &ParsedSetting::name) != 0;
+  }
+
+  void rewrite(const ParsedSetting& setting) {
+    const std::string& name = setting.name;
+    const std::string node = std::to_string(cluster_.added_node);
+    std::string& line = lines_[line_of(setting)];
+    // The text before the last word of the name, which may begin with its section.
+    const std::string word = name.substr(name.find('.') + 1);
+    const std::string lead = line.substr(0, line.rfind(word, line.find('=')));
+    const auto assign = [&](const std::string& value) {
+      line = lead + word + " = " + value + "\n";
+    };
+    const std::string old_files = "node-" + std::to_string(model_) + ".";
+    if (name == "node") {
+      assign(node);
+    } else if (name == "host" || (name == "zone" && cluster_.machines.contains(model_))) {
+      line = "# " + line;
+      omitted.push_back(name);
+    } else if (name == "cluster.nodes" || name == "cluster.join") {
+      erase_continuation(setting);
+      line = name == "cluster.nodes" && has("cluster.join") ? "" : lead + join_line();
+    } else if (word == "listen" || word == "advertise") {
+      if (const std::optional<Address> old = parse_address(setting.values.front(), 0)) {
+        assign(quote(own_address(*old, word == "listen").text()));
+      }
+    } else if (const size_t at = line.find(old_files);
+               name.starts_with("tls.") && at != line.npos) {
+      line.replace(at, old_files.size(), "node-" + node + ".");
+    }
+    if (name == "resp.advertise" && cluster_.load_balancer && !has("resp.load_balancer")) {
+      line += lead + "load_balancer = " + quote(cluster_.load_balancer->text()) + "\n";
+    }
+  }
+
+  // A port that the model restricts to one interface must not be opened on all.
+  [[nodiscard]] Address own_address(const Address& old, bool is_listen) const {
+    const Address own = cluster_.address(cluster_.added_node, old.port);
+    if (is_listen && (old.host == "0.0.0.0" || old.host == "::")) {
+      return listen_address_for(own);
+    }
+    return old.is_loopback() && !own.is_loopback() ? old : own;
+  }
+
+  [[nodiscard]] std::string join_line() const {
+    std::string list;
+    for (const auto& [other, hosts] : cluster_.machines) {
+      if (other != cluster_.added_node) {
+        list += (list.empty() ? "" : ",\n        ") + quote(cluster_.http_address(other).text());
+      }
+    }
+    return "join = [" + list + "]\n";
+  }
+
+  // Erases the further lines of a list, which ends before the next setting or section.
+  void erase_continuation(const ParsedSetting& list) {
+    size_t end = lines_.size();
+    for (const auto* const others : {&file_.settings, &file_.sections}) {
+      for (const ParsedSetting& other : *others) {
+        if (line_of(other) > line_of(list)) {
+          end = std::min(end, line_of(other));
+        }
+      }
+    }
+    for (size_t at = line_of(list) + 1; at < end; ++at) {
+      if (lines_[at] != "\n" && !lines_[at].starts_with('#')) {
+        lines_[at].clear();
+      }
+    }
+  }
+
+  const ClusterInitSpec& cluster_;
+  const uint32_t model_;  // it is not among the machines of `cluster_` if it is being replaced
+  ParsedConfigFile file_;
+  std::vector<std::string> lines_;
+};
+
+// Writes the folder of the added node and updates the shared files, or else changes nothing.
+Status write_added_node(const ClusterInitSpec& cluster, uint32_t model) {
+  const std::string folder = cluster.folder(cluster.added_node);
+  ConfigCopier copier(cluster, model);
+  const Result<std::string> config = copier.run();
+  RETURN_IF_ERROR(config);
+  RETURN_IF_ERROR(make_private_directory(folder));
+  Status status = write_node_files(cluster, cluster.added_node, *config);
+  if (status.ok()) {
+    status = system::replace_file(cluster.directory + "/client.env", client_variables(cluster),
+                                  {.mode = 0600});
+  }
+  if (status.ok() && !cluster.machines.contains(model)) {
+    status = write_new_file(cluster.folder(model) + kReplacedMarker, "", 0644);
+  }
+  if (!status.ok()) {
+    std::error_code ignored;
+    std::filesystem::remove_all(folder, ignored);
+    return status;
+  }
+  std::cerr << "The new node has the settings in " << cluster.folder(model) << "/quorate.conf.\n";
+  for (const std::string& name : copier.omitted) {
+    std::cerr << "Set its '" << name << "' in " << folder << "/quorate.conf before you go on.\n";
+  }
+  return status;
+}
+
 int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
   if (arguments.words.size() != 1) {
     return report_usage_error("init", "--add needs the host of one machine");
@@ -343,7 +487,8 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
         status.message() + "; --dir must name the directory that 'quorate init' has created"));
   }
   std::error_code ignored;
-  uint32_t& node = cluster.added_node = cluster.machines.rbegin()->first + 1;
+  const uint32_t newest = cluster.machines.rbegin()->first;
+  uint32_t& node = cluster.added_node = newest + 1;
   if (const auto text = arguments.value("--node");
       text && (!parse_whole_number(*text, node) || node == 0 ||
                std::filesystem::exists(cluster.folder(node), ignored))) {
@@ -360,19 +505,9 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
   if (const Status status = check_new_cluster(cluster); !status.ok()) {
     return report_usage_error("init", status.message());
   }
-  if (const Status status = make_private_directory(cluster.folder(node)); !status.ok()) {
-    return report_failure(status);
-  }
-  Status status = write_node_files(cluster, node);
-  if (status.ok()) {
-    status = system::replace_file(cluster.directory + "/client.env", client_variables(cluster),
-                                  {.mode = 0600});
-  }
-  if (status.ok() && replaced != 0) {
-    status = write_new_file(cluster.folder(replaced) + kReplacedMarker, "", 0644);
-  }
-  if (!status.ok()) {
-    std::filesystem::remove_all(cluster.folder(node), ignored);
+  const uint32_t model = replaced == 0 ? newest : replaced;
+  cluster.http_ports[node] = cluster.http_ports.at(model);
+  if (const Status status = write_added_node(cluster, model); !status.ok()) {
     return report_failure(status);
   }
   std::cerr

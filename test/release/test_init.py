@@ -233,6 +233,36 @@ def test_an_added_machine_joins_with_the_shared_names_and_settings(directory):
         assert "https://" in as_operator(made, f'"$0" kv get a --node http://{hosts[2]}').stderr
 
 
+def test_an_added_machine_gets_the_settings_of_the_others_and_a_replacement_the_zone(directory):
+    made = pathlib.Path(directory) / "cluster"
+    quorate("init", "db1", "db2", "db3", "--dir", made)
+    for number in 1, 2, 3:
+        path = made / f"node-{number}/quorate.conf"
+        text = path.read_text()
+        for old, new in (('"production"', '"global"  # far apart'), ("# processes", "processes"),
+                         ("[tls]", '[tls]\nclients = "required"'), (":8001", ":8443"),
+                         ('# zone = "eu-1a"', f'zone = "z{number}"'),
+                         ("0.0.0.0:9001", f"10.0.0.{number}:9001")):
+            text = text.replace(old, new)
+        path.write_text(text)
+
+    def add(number, *words):
+        done = quorate("init", "--add", *words, "--dir", made)
+        assert done.returncode == 0, done.stderr
+        return done.stderr, (made / f"node-{number}/quorate.conf").read_text()
+    said, text = add(4, "10.0.0.4", "--replace", "2", "--hosts", "redis.example")
+    for line in ("node = 4", 'zone = "z2"', "processes = 4", 'clients = "required"',
+                 'preset = "global"  # far apart', 'advertise = "10.0.0.4:8443"',
+                 'listen = "0.0.0.0:8443"', 'listen = "10.0.0.4:9001"',
+                 'load_balancer = "redis.example:7001"',
+                 'join = ["db1:8443",\n        "db3:8443"]'):
+        assert f"\n{line}" in text
+    assert "db2" not in text and "nodes" not in text and "'zone'" not in said
+    said, text = add(5, "db5")
+    assert "Set its 'zone'" in said and "\nzone" not in text and 'clients = "required"' in text
+    assert "db5:8443" in (made / "client.env").read_text()
+
+
 def test_a_replacement_takes_the_name_of_a_lost_machine_and_its_place_in_the_files(directory):
     hosts, made = own_hosts(4), pathlib.Path(directory) / "cluster"
     quorate("init", *hosts[:3], "--dir", made)
