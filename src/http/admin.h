@@ -62,7 +62,8 @@ struct GroupStatus {
   Duration leader_uptime = {};  // how long this node has seen `leader` in `term`
   std::vector<NodeId> voters;
   std::vector<NodeId> learners;
-  NodeId pinned;  // the node to which the operator has pinned the leader
+  NodeId pinned;             // the node to which the operator has pinned the leader
+  bool is_pin_lost = false;  // the placement gives that node no replica of the group
   bool has_volatile_keys = false;
   // The state of this node's replica; `role` is empty if it has none.
   std::string role = {};

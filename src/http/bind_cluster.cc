@@ -68,6 +68,9 @@ void write_group(const GroupStatus& group, JsonWriter& json) {
   write_ids("voters", group.voters, json);
   write_ids("learners", group.learners, json);
   json.field("pinned", group.pinned.value()).field("volatile", group.has_volatile_keys);
+  if (group.is_pin_lost) {
+    json.field("pin_lost", true);
+  }
   // The role is empty, and the following details are unknown, if this node has no replica of the
   // group.
   if (!group.role.empty()) {

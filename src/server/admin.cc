@@ -226,6 +226,12 @@ void block_stop_if_unsaved(const http::NodeStatus& reporter,
   }
 }
 
+// The placement of replicas ignores pins, so a new node may take the replica of a pinned one.
+bool is_pin_lost(const meta::Group& group) {
+  const NodeId pinned = group.leader_rule.pinned;
+  return !pinned.none() && !meta::contains(group.desired_voters, pinned);
+}
+
 }  // namespace
 
 NodeAdmin::NodeAdmin(const Dependencies& deps)
@@ -348,6 +354,7 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
       group_status.voters = entry->reported.members.voters;
       group_status.learners = entry->reported.members.learners;
       group_status.pinned = entry->leader_rule.pinned;
+      group_status.is_pin_lost = is_pin_lost(*entry);
       group_status.has_volatile_keys = !entry->leader_rule.use.volatile_leader.none();
     }
     if (const node::Group* group = deps_.node.group(group_status.id)) {
@@ -840,6 +847,13 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
 }
 
 void NodeAdmin::pin_leader(GroupId group, NodeId node, Done done) {
+  // The meta group accepts a repeated pin without a check.
+  if (const meta::Group* const entry = map() == nullptr ? nullptr : map()->group(group);
+      entry != nullptr && entry->leader_rule.pinned == node && is_pin_lost(*entry)) {
+    return done(Status(Code::kPreconditionFailed,
+                       "the pin does not hold, because node " + std::to_string(node.value()) +
+                           " is no longer a voter of group " + std::to_string(group.value())));
+  }
   propose(meta::PinLeader{group, node}, std::move(done));
 }
 

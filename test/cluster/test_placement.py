@@ -88,3 +88,19 @@ def test_a_pinned_leader_returns_after_a_transfer_unless_it_has_volatile_keys(sh
     wait_until(lambda: shared.leader(12).number == first)
     quorate(node, "cluster", "pin", 12, "none")
     wait_until(lambda: "pinned" not in status(node))
+
+
+def test_a_pin_whose_replica_has_moved_to_a_new_node_is_reported(directory):
+    with Cluster(directory, 1, {**STEADY, "cluster.groups": 2, "cluster.replication": 1}) as grown:
+        node = grown.start().nodes[1]
+        for group in 1, 2:
+            quorate(node, "cluster", "pin", group, 1)
+        grown.join(2)
+        lost, = wait_until(lambda: [group["id"] for group in node.status()["groups"]
+                                    if group["id"] and group["voters"] == [2]])
+        warning = f"group {lost} is pinned to node 1, but the pin does not hold"
+        said = quorate(node, "cluster", "rebalance")
+        assert warning in said and said.count("pinned") == 1
+        assert "does not hold" in quorate(node, "cluster", "pin", lost, 1, code=1)
+        quorate(node, "cluster", "pin", lost, 2)
+        wait_until(lambda: "pinned" not in quorate(node, "cluster", "rebalance"))

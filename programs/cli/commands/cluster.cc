@@ -168,6 +168,22 @@ std::string upgrade_note(const json::object& status) {
   return text + "\n";
 }
 
+std::string pin_note(const json::object& group) {
+  const uint64_t pinned = get_number(group, "pinned");
+  if (pinned == 0) {
+    return "";
+  }
+  std::string text =
+      "group " + get_text(group, "id") + " is pinned to node " + std::to_string(pinned);
+  if (get_flag(group, "pin_lost")) {
+    text += ", but the pin does not hold: the replica has moved. Pin the group to a voter";
+  } else if (pinned != get_number(group, "leader")) {
+    text += get_flag(group, "volatile") ? ", but volatile keys keep its leader elsewhere"
+                                        : ", which does not lead it now";
+  }
+  return text + "\n";
+}
+
 std::string layout_notes(const json::object& status) {
   std::string text;
   for (const json::value& zone : get_list(status, "leader_zones")) {
@@ -177,15 +193,7 @@ std::string layout_notes(const json::object& status) {
     text += "\n";
   }
   for (const json::object& group : get_objects(status, "groups")) {
-    const uint64_t pinned = get_number(group, "pinned");
-    if (pinned != 0) {
-      text += "group " + get_text(group, "id") + " is pinned to node " + std::to_string(pinned);
-      if (pinned != get_number(group, "leader")) {
-        text += get_flag(group, "volatile") ? ", but volatile keys keep its leader elsewhere"
-                                            : ", which does not lead it now";
-      }
-      text += "\n";
-    }
+    text += pin_note(group);
   }
   if (const std::string redundancy = get_text(status, "redundancy"); redundancy != "-") {
     text += redundancy + "\n";
@@ -435,7 +443,18 @@ ExitCode pin_leader(CommandContext& context) {
 }
 
 ExitCode rebalance(CommandContext& context) {
-  return send_change(context, {.method = "POST", .target = "/cluster/rebalance"}, "balanced");
+  const ExitCode code =
+      send_change(context, {.method = "POST", .target = "/cluster/rebalance"}, "balanced");
+  if (code != ExitCode::kDone) {
+    return code;
+  }
+  const json::object status = response_object(context.call({.target = "/cluster/status"}));
+  for (const json::object& group : get_objects(status, "groups")) {
+    if (get_flag(group, "pin_lost")) {
+      context.io().error("warning: " + pin_note(group));
+    }
+  }
+  return code;
 }
 
 ExitCode upgrade(CommandContext& context) {
@@ -540,7 +559,8 @@ const Command kClusterCommands[] = {
      "GROUP NODE|none",
      "Keep the leader of a group on one of its voters.",
      "A drain, a stop, a slow disk or the loss of the replica overrides the pin. The leader\n"
-     "returns when the node does, unless that would empty a volatile keyspace. Examples:\n"
+     "returns when the node does, unless that would empty a volatile keyspace. A new node may\n"
+     "take the replica for good; 'cluster status' then says that the pin does not hold. Examples:\n"
      "  quorate cluster pin 1 2\n"
      "  quorate cluster pin 1 none",
      {},
