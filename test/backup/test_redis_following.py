@@ -149,7 +149,7 @@ def test_the_verdict_counts_each_key_once(ours, tmp_path):
         source, target, words = ends("import", ours.nodes[1].resp, old)
         send(source, "MSET kept 1 gone 1")
         send(target, "SET extra 1")
-        with following(ours, *words, "--mirror") as process:
+        with following(ours, *words, "--mirror", "--force") as process:
             catch_up(source, target, ["DEL gone", "INCR kept"])
             assert "ok, 2 keys copied, 1 deleted;" in finish(process)
 
@@ -196,7 +196,10 @@ def test_only_the_changes_of_a_stream_are_copied_again(ours, tmp_path, direction
     ["RENAME spare s"],
     ["XTRIM s MAXLEN 0", "XSETID s 0-0 ENTRIESADDED 0", *entries("s", 200, "other")],
     ["XADD s 300-1 f a", "XGROUP CREATE s g 200-1", "XREADGROUP GROUP g c STREAMS s >",
-     "XDEL s 300-1"]], ids=["deleted", "renamed", "emptied", "pending"])
+     "XDEL s 300-1"],
+    ["XDEL s 199-1 200-1", "XSETID s 200-1 MAXDELETEDID 0-1", "XSETID s 198-1 ENTRIESADDED 198",
+     "XADD s 199-1 f other", "XADD s 200-1 f a"]],
+    ids=["deleted", "renamed", "emptied", "pending", "rewound"])
 def test_a_stream_is_copied_whole_if_its_changes_do_not_suffice(ours, tmp_path, direction,
                                                                 commands):
     with real_redis(tmp_path) as other:
@@ -206,6 +209,32 @@ def test_a_stream_is_copied_whole_if_its_changes_do_not_suffice(ours, tmp_path, 
             send(source, "MULTI", *commands, "EXEC")
             finish(process)
         assert_same(everything(target), everything(source))
+
+
+@DIRECTIONS
+def test_the_final_pause_writes_only_the_streams_that_differ(ours, tmp_path, direction):
+    def count_writes():
+        if direction == "export":
+            return re.search(rb"rdb_changes_since_last_save:(\d+)", send(target, "INFO")[0])[1]
+        return ours.nodes[1].client().get("/v1/keyspaces/default/changes").json()["revision"]
+
+    with real_redis(tmp_path) as other:
+        source, target, words = ends(direction, ours.nodes[1].resp, other)
+        for key in (f"s{number}" for number in range(30)):
+            send(source, *entries(key, 120 if key == "s0" else 4), f"XGROUP CREATE {key} g 0",
+                 f"XGROUP CREATE {key} idle $", f"XREADGROUP GROUP g ada COUNT 2 STREAMS {key} >")
+        with following(ours, *words) as process:
+            before = count_writes()
+            finish(process)
+        assert count_writes() == before
+        with following(ours, *words, "--mirror") as process:
+            send(source, "XACK s0 g 1-1", "XACK s1 g 2-1", "XCLAIM s2 g eve 0 1-1",
+                 "XCLAIM s3 g ada 0 1-1 IDLE 3600000 JUSTID", "XGROUP SETID s4 g 3-1",
+                 "XGROUP CREATECONSUMER s5 idle bob", "XGROUP DESTROY s6 idle", "XSETID s7 9-9",
+                 "XREADGROUP GROUP g ada STREAMS s8 0")
+            finish(process)
+        assert_same(everything(target), everything(source))
+        assert send(target, "XPENDING s3 g IDLE 3000000 - + 9") != [[]]
 
 
 @pytest.mark.soak

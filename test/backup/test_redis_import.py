@@ -65,7 +65,7 @@ def test_an_import_reports_keys_missing_from_redis_and_mirror_mode_deletes_them(
         for name in (b"'jobs'", b"'two'", b"'nine'", b"library shop"):
             assert name + b": it exists only in Quorate" in done.stderr, done
         assert b"use --mirror" in run(ours, "kv", "import", url, "--follow").stderr
-        done = run(ours, "kv", "import", url, "--mirror", "--json")
+        done = run(ours, "kv", "import", url, "--mirror", "--force", "--json")
         assert done.returncode == 0 and json.loads(done.stdout)["deleted"] == 3, done
         assert list(everything(port)) == [(0, b"other")]
 
@@ -115,7 +115,8 @@ def test_mirroring_one_redis_cluster_shard_keeps_the_keys_of_other_shards(ours, 
         wait_until(lambda: b"cluster_state:ok" in send(old, "CLUSTER INFO")[0])
         send(old, "SET bar 1")
         send(ours.nodes[1].resp, "SET foo elsewhere", "SET {bar}gone 1")
-        assert run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--mirror").returncode == 0
+        done = run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--mirror", "--force")
+        assert done.returncode == 0, done
     assert sorted(send(ours.nodes[1].resp, "KEYS *")[0]) == [b"bar", b"foo"]
 
 

@@ -51,9 +51,11 @@ constexpr FlagSpec kWatchFlags[] = {
     {"--after", "CURSOR", "resume after this cursor of an earlier watch (default: start now)"},
     {"--count", "N", "exit after this many changes"},
     kKeyspace};
-constexpr FlagSpec kOverwrite = {"--force", "", "overwrite the target's keys and functions"};
-constexpr FlagSpec kMirror = {
-    "--mirror", "", "like --force, and delete the keys and functions that the source lacks"};
+constexpr FlagSpec kOverwrite = {
+    "--force", "", "overwrite the target's keys and functions; let --mirror delete most keys"};
+constexpr FlagSpec kDryRun = {"--dry-run", "", "change nothing, and print what would be copied"};
+constexpr FlagSpec kMirror = {"--mirror", "",
+                              "overwrite, and delete the keys and functions that the source lacks"};
 constexpr FlagSpec kFollowChanges = {"--follow", "",
                                      "keep copying the keys that change, until Ctrl-C or SIGTERM"};
 constexpr FlagSpec kRedisAuthority = {"--redis-authority", "FILE",
@@ -66,12 +68,14 @@ constexpr FlagSpec kExportFlags[] = {
     kBound,
     kOverwrite,
     kMirror,
+    kDryRun,
     kFollowChanges,
     kRedisAuthority,
     kKeyspace};
 constexpr FlagSpec kImportFlags[] = {
     kOverwrite,
     kMirror,
+    kDryRun,
     kFollowChanges,
     kRedisAuthority,
     {"--source-keyspace", "NAME", "copy this keyspace: of this cluster, or of the one in the URL"},

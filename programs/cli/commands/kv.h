@@ -63,11 +63,12 @@ namespace quorate::cli {
 // Export and import of whole keyspaces (json_lines.cc).
 [[nodiscard]] ExitCode kv_export(CommandContext& context);
 [[nodiscard]] ExitCode kv_import(CommandContext& context);
-// Scans the keys that begin with the --prefix flag, and calls `visit` for each page. An empty
-// `keyspace` is the default keyspace.
+// Scans the keys that begin with `prefix`, by default that of the flag --prefix, and calls `visit`
+// for each page. An empty `keyspace` is the default keyspace.
 [[nodiscard]] Status for_each_page(CommandContext& context, const std::string& keyspace,
                                    bool keys_only,
-                                   const std::function<Status(const boost::json::array&)>& visit);
+                                   const std::function<Status(const boost::json::array&)>& visit,
+                                   const std::optional<std::string>& prefix = {});
 
 // Export as Redis commands, and copy from or to a Redis server or a keyspace (redis_import.cc).
 using ExportOutput = std::function<Status(std::string_view bytes)>;

@@ -44,6 +44,11 @@ std::string BatchUploader::url_for(std::string path) const {
   return url.text();
 }
 
+Status BatchUploader::begin_dry_run() {
+  is_dry_run_ = true;
+  return context_.call({.target = url_for("/v1/kv:stats")}).status();
+}
+
 Status BatchUploader::add(const json::object& entry) {
   json::object item;
   copy_bytes(entry, "key", item);
@@ -57,7 +62,13 @@ Status BatchUploader::add(const json::object& entry) {
     ++expired_;
     return Status::success();
   }
-  if (entry.contains("gone") || has_expired) {
+  const bool is_deletion = entry.contains("gone") || has_expired;
+  deletions_count_ += is_deletion ? 1 : 0;
+  if (is_dry_run_) {
+    stored_ += is_deletion ? 0 : 1;
+    return Status::success();
+  }
+  if (is_deletion) {
     deleted_keys_.insert(get_bytes(item, "key"));
     deletions_.push_back(std::move(item));
     if (deletions_.size() < limits::kBatchItemsMax) {

@@ -31,6 +31,9 @@ class BatchUploader {
   [[nodiscard]] Status add(const boost::json::object& entry);
   [[nodiscard]] Status finish();
   void skip_expired() { skips_expired_ = true; }
+  // From now on, entries are only counted. Fails if the keyspace does not exist.
+  [[nodiscard]] Status begin_dry_run();
+  [[nodiscard]] uint64_t deletions() const { return deletions_count_; }
   [[nodiscard]] uint64_t stored() const { return stored_; }
   [[nodiscard]] uint64_t expired() const { return expired_; }
 
@@ -47,6 +50,8 @@ class BatchUploader {
   boost::json::array deletions_;
   std::set<std::string> deleted_keys_;
   uint64_t stored_ = 0;
+  uint64_t deletions_count_ = 0;
+  bool is_dry_run_ = false;
   bool skips_expired_ = false;
   uint64_t expired_ = 0;  // expired keys that were skipped
 };

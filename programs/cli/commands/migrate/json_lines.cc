@@ -188,6 +188,34 @@ Status import_lines(system::LineReader& lines, BatchUploader& uploader) {
   }
 }
 
+ExitCode rehearse_export(CommandContext& context, decltype(&export_json) write) {
+  uint64_t exported = 0;
+  const ExportOutput discard = [](std::string_view) { return Status::success(); };
+  if (const Status status = write(context, discard, exported); !status.ok()) {
+    return context.fail(status);
+  }
+  const std::string count = std::to_string(exported);
+  context.print(context.json() ? "{\"dry_run\":true,\"exported\":" + count + "}\n"
+                               : "dry run, nothing changed: " + count + " exported\n");
+  return ExitCode::kDone;
+}
+
+std::string import_summary(const CommandContext& context, const BatchUploader& uploader) {
+  const bool is_dry_run = context.arguments().has("--dry-run");
+  json::object summary = {{"stored", uploader.stored()}, {"ended", uploader.expired()}};
+  std::string text = (is_dry_run ? "dry run, nothing changed: " : "ok, ") +
+                     std::to_string(uploader.stored()) + " stored";
+  if (is_dry_run) {
+    summary["dry_run"] = true;
+    summary["deleted"] = uploader.deletions();
+    text += ", " + std::to_string(uploader.deletions()) + " deleted if they exist";
+  }
+  if (uploader.expired() != 0) {
+    text += ", " + std::to_string(uploader.expired()) + " already expired";
+  }
+  return (context.json() ? json::serialize(summary) : text) + "\n";
+}
+
 // Returns the first of these flags that was given, or an empty string.
 std::string first_given(const Arguments& arguments, const Strings& flags) {
   const auto given = std::ranges::find_if(flags, [&](auto& flag) { return arguments.has(flag); });
@@ -201,13 +229,14 @@ std::string first_copy_flag(const Arguments& arguments) {
 }  // namespace
 
 Status for_each_page(CommandContext& context, const std::string& keyspace, bool keys_only,
-                     const std::function<Status(const json::array&)>& visit) {
+                     const std::function<Status(const json::array&)>& visit,
+                     const std::optional<std::string>& prefix) {
   UrlBuilder url("/v1/kv:scan");
   add_read_flags(context, keyspace.empty() ? url : url.add("keyspace", keyspace));
   std::string after;
   do {
     json::object query = {{"limit", kPageItems}, {"keys_only", keys_only}};
-    put_bytes(query, "prefix", context.arguments().value("--prefix").value_or(""));
+    put_bytes(query, "prefix", prefix.value_or(context.arguments().value("--prefix").value_or("")));
     put_bytes(query, "resume", after);
     const Result<HttpResponse> response = context.call({.method = "POST",
                                                         .target = url.text(),
@@ -244,6 +273,10 @@ ExitCode kv_export(CommandContext& context) {
   if (format != "json" && format != "resp") {
     return context.usage_error("--format must be json or resp");
   }
+  const auto write = format == "json" ? export_json : export_resp;
+  if (arguments.has("--dry-run")) {
+    return rehearse_export(context, write);
+  }
   const bool to_file = !arguments.words.empty() && arguments.words[0] != "-";
   Result<system::AtomicFileWriter> file =
       to_file ? system::AtomicFileWriter::open(arguments.words[0])
@@ -259,7 +292,6 @@ ExitCode kv_export(CommandContext& context) {
     }
     return file->write(bytes);
   };
-  const auto write = format == "json" ? export_json : export_resp;
   if (const Status status = write(context, output, exported); !status.ok()) {
     return context.fail(status);
   }
@@ -298,25 +330,20 @@ ExitCode kv_import(CommandContext& context) {
   // Skip input lines whose expiry time has passed. By default, BatchUploader would delete their
   // keys, but such a key may have been created again since the export.
   uploader.skip_expired();
+  if (arguments.has("--dry-run")) {
+    if (const Status status = uploader.begin_dry_run(); !status.ok()) {
+      return context.fail(status);
+    }
+  }
   const Status status = import_lines(*lines, uploader);
   if (!status.ok()) {
-    context.report_partial_progress("stored", uploader.stored());
-    if (uploader.stored() > 0) {
+    if (uploader.stored() > 0 && !arguments.has("--dry-run")) {
+      context.report_partial_progress("stored", uploader.stored());
       return context.fail(status);
     }
     return context.fail_input(status);
   }
-  const std::string stored = std::to_string(uploader.stored());
-  const std::string expired = std::to_string(uploader.expired());
-  std::string expired_note;
-  if (uploader.expired() != 0) {
-    expired_note = ", " + expired + " already expired";
-  }
-  if (context.json()) {
-    context.print("{\"stored\":" + stored + ",\"ended\":" + expired + "}\n");
-  } else {
-    context.print("ok, " + stored + " stored" + expired_note + "\n");
-  }
+  context.print(import_summary(context, uploader));
   return ExitCode::kDone;
 }
 

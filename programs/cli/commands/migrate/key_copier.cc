@@ -60,6 +60,55 @@ Strings field_expiry_command(ElementCursor element_cursor, const ReplyTree& page
   return fields.empty() ? Strings() : command;
 }
 
+std::vector<Strings> pending_commands(const std::string& key, const std::string& group,
+                                      const std::string& from) {
+  return {{"TIME"}, {"XPENDING", key, group, from, "+", std::to_string(kElementsPerCommand)}};
+}
+
+// The replies that describe a stream, apart from its entries.
+struct StreamHead {
+  ReplyTree info;  // of XINFO STREAM FULL
+  // For each group that has pending entries, the replies to its first pending_commands().
+  std::map<std::string, std::vector<ReplyTree>> pending;
+};
+
+// Reads the heads of the streams with one pipeline for all of them, and one for all their groups.
+Result<std::map<std::string, StreamHead>> read_stream_heads(RedisEndpoint& source,
+                                                            const Strings& keys) {
+  std::vector<Strings> commands;
+  for (const std::string& key : keys) {
+    commands.push_back({"XINFO", "STREAM", key, "FULL", "COUNT", "1"});
+  }
+  Result<std::vector<ReplyTree>> replies = source.run(std::exchange(commands, {}));
+  RETURN_IF_ERROR(replies);
+  std::map<std::string, StreamHead> heads;
+  std::vector<std::vector<ReplyTree>*> receivers;  // for each command
+  const auto read_pending_pages = [&]() -> Status {
+    Result<std::vector<ReplyTree>> pages = source.run(std::exchange(commands, {}));
+    RETURN_IF_ERROR(pages);
+    for (size_t at = 0; at < receivers.size(); ++at) {
+      receivers[at]->push_back(std::move((*pages)[at]));
+    }
+    receivers.clear();
+    return Status::success();
+  };
+  for (size_t at = 0; at < keys.size(); ++at) {
+    StreamHead& head = heads[keys[at]] = {std::move((*replies)[at]), {}};
+    for (const ReplyTree& group : head.info.field("groups").items) {
+      const std::string& name = group.field("name").text;
+      if (group.field("pel-count").text != "0") {
+        std::ranges::move(pending_commands(keys[at], name, "-"), std::back_inserter(commands));
+        receivers.resize(commands.size(), &head.pending[name]);
+      }
+      if (commands.size() >= kCommandsPerBatch) {
+        RETURN_IF_ERROR(read_pending_pages());
+      }
+    }
+  }
+  RETURN_IF_ERROR(read_pending_pages());
+  return heads;
+}
+
 // Reads one collection, such as a hash or a stream, page by page, and emits the commands that
 // recreate it. After an error reply, it records the key as a failure and stops.
 class CollectionReader {
@@ -71,12 +120,13 @@ class CollectionReader {
         sink_(sink) {}
 
   // `reply` is the reply to the command for the first page, which the caller has already sent.
-  // For a hash, `expiries` is the reply to field_expiry_command() for that page.
-  Status read(ReplyTree reply, ReplyTree expiries) {
+  // For a hash, `expiries` is the reply to field_expiry_command() for that page. `head` is for a
+  // stream.
+  Status read(ReplyTree reply, ReplyTree expiries, StreamHead head) {
     RETURN_IF_ERROR(emit({"DEL", key_}));
     const bool is_stream = element_cursor_.type == Type::kStream;
     if (is_stream) {
-      RETURN_IF_ERROR(read_consumer_groups());
+      RETURN_IF_ERROR(read_consumer_groups(std::move(head)));
     }
     if (is_stream && sink_.skips_entries(key_)) {
       const ReplyTree& length = stream_info_.field("length");
@@ -174,11 +224,8 @@ class CollectionReader {
     return Status::success();
   }
 
-  Status read_consumer_groups() {
-    Result<std::vector<ReplyTree>> info =
-        source_.run({{"XINFO", "STREAM", key_, "FULL", "COUNT", "1"}});
-    RETURN_IF_ERROR(info);
-    stream_info_ = std::move(info->front());
+  Status read_consumer_groups(StreamHead head) {
+    stream_info_ = std::move(head.info);
     if (stream_info_.field("iids-tracked").number > 0) {
       sink_.failures.emplace(key_,
                              "it has idempotency IDs (XADD IDMP), which Quorate does not support");
@@ -192,7 +239,9 @@ class CollectionReader {
         RETURN_IF_ERROR(
             emit({"XGROUP", "CREATECONSUMER", key_, name, consumer.field("name").text}));
       }
-      RETURN_IF_ERROR(read_pending(name));
+      if (const auto found = head.pending.find(name); found != head.pending.end()) {
+        RETURN_IF_ERROR(read_pending(name, std::move(found->second)));
+      }
     }
     return Status::success();
   }
@@ -201,10 +250,8 @@ class CollectionReader {
   // entries, but a pending entry may have been deleted from the stream. So a placeholder entry is
   // added and claimed for each pending id, before the real entries are copied. XTRIM then removes
   // the placeholders. XDEL is not used, because it would raise the stream's maximum deleted ID.
-  Status read_pending(const std::string& group) {
-    for (std::string from = "-"; !from.empty();) {
-      const Result<std::vector<ReplyTree>> replies = source_.run(
-          {{"TIME"}, {"XPENDING", key_, group, from, "+", std::to_string(kElementsPerCommand)}});
+  Status read_pending(const std::string& group, Result<std::vector<ReplyTree>> replies) {
+    for (;;) {
       RETURN_IF_ERROR(replies);
       const ReplyTree& time = replies->front();
       const ReplyTree& page = replies->back();
@@ -229,12 +276,14 @@ class CollectionReader {
       }
       RETURN_IF_ERROR(emit({"XTRIM", key_, "MAXLEN", "0"}));
       RETURN_IF_ERROR(emit({"XSETID", key_, "0-0", "ENTRIESADDED", "0"}));
-      const bool is_last = page.items.size() < kElementsPerCommand;
-      if (is_last) {
-        from = "";
-      } else {
-        from = kv::next_entry_id(page.items.back().at(0).text);
+      if (page.items.size() < kElementsPerCommand) {
+        break;
       }
+      const std::string from = kv::next_entry_id(page.items.back().at(0).text);
+      if (from.empty()) {
+        break;
+      }
+      replies = source_.run(pending_commands(key_, group, from));
     }
     return Status::success();
   }
@@ -349,6 +398,7 @@ Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, 
   RETURN_IF_ERROR(metadata);
   std::vector<Strings> commands;
   std::vector<std::pair<ElementCursor, int64_t>> keys_to_read;  // with the time of expiry, or 0
+  Strings stream_keys;
   for (size_t at = 0; at < keys.size(); ++at) {
     const ReplyTree& type_name = (*metadata)[2 * at];
     const ReplyTree& expiry = (*metadata)[2 * at + 1];
@@ -363,18 +413,24 @@ Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, 
       keys_to_read.emplace_back(ElementCursor{.type = *type, .key = keys[at], .limit = limit},
                                 std::max<int64_t>(expiry.number, 0));
       commands.push_back(keys_to_read.back().first.command());
+      if (type == Type::kStream) {
+        stream_keys.push_back(keys[at]);
+      }
     }
   }
   Result<std::vector<ReplyTree>> pages = source.run(commands);
   RETURN_IF_ERROR(pages);
   const Result<std::vector<ReplyTree>> expiries = read_first_expiries(source, keys_to_read, *pages);
   RETURN_IF_ERROR(expiries);
+  Result<std::map<std::string, StreamHead>> heads = read_stream_heads(source, stream_keys);
+  RETURN_IF_ERROR(heads);
   for (size_t at = 0; at < keys_to_read.size(); ++at) {
     const auto& [element_cursor, expires_at_ms] = keys_to_read[at];
     ReplyTree& page = (*pages)[at];
     if (element_cursor.type != Type::kString) {
       RETURN_IF_ERROR(
-          CollectionReader(source, element_cursor, sink).read(std::move(page), (*expiries)[at]));
+          CollectionReader(source, element_cursor, sink)
+              .read(std::move(page), (*expiries)[at], std::move((*heads)[element_cursor.key])));
       if (expires_at_ms != 0) {
         RETURN_IF_ERROR(sink.add_command(
             element_cursor.key, {"PEXPIREAT", element_cursor.key, std::to_string(expires_at_ms)}));

@@ -79,7 +79,9 @@ class DatabaseCopier {
       : context_(context),
         follows_(context.arguments().has("--follow")),
         mirrors_(context.arguments().has("--mirror")),
-        overwrites_(mirrors_ || context.arguments().has("--force")),
+        is_forced_(context.arguments().has("--force")),
+        overwrites_(mirrors_ || is_forced_),
+        is_dry_run_(context.arguments().has("--dry-run")),
         source_(source),
         target_(target) {}
 
@@ -98,18 +100,17 @@ class DatabaseCopier {
           "quorate: the source is one node of a Redis Cluster; run the import for each master\n");
     }
     RETURN_IF_ERROR(choose_databases());
-    if (source_.is_quorate && target_.is_quorate) {
+    if (source_.is_quorate && target_.is_quorate && !is_dry_run_) {
       RETURN_IF_ERROR(check_source_is_not_target(databases_.front()));
     }
     if (follows_) {
       RETURN_IF_ERROR(source_.start_tracking());
     }
-    for (Database& database : databases_) {
-      if (!mirrors_) {
-        RETURN_IF_ERROR(check_no_overwrite(database));
-      }
-    }
+    RETURN_IF_ERROR(check_consent());
     RETURN_IF_ERROR(copy_functions(follows_ ? mirrors_ : overwrites_));
+    if (is_dry_run_) {
+      return Status::success();
+    }
     RETURN_IF_ERROR(copy_everything());
     if (follows_) {
       RETURN_IF_ERROR(follow());
@@ -125,7 +126,14 @@ class DatabaseCopier {
   uint64_t copied = 0;   // each key once, and not those that the source has deleted again
   uint64_t deleted = 0;  // keys that the target had before
   uint64_t libraries = 0;
+  uint64_t deleted_libraries = 0;
   uint64_t failed = 0;
+  // The numbers of keys before the copy. They are complete only in a dry run.
+  struct {
+    uint64_t in_source = 0;
+    uint64_t in_both = 0;
+    uint64_t only_in_target = 0;
+  } census;
 
  private:
   using Failures = std::map<std::string, std::string>;
@@ -229,27 +237,55 @@ class DatabaseCopier {
     });
   }
 
-  // Fails if the copy would overwrite or delete keys in the target without the user's consent.
-  // --follow deletes the keys that the source lacks, so it needs an empty target or --mirror.
-  Status check_no_overwrite(Database& database) {
-    if (!overwrites_ || follows_) {
-      RETURN_IF_ERROR(list_keys(target_, database));
+  Result<Strings> sorted_keys(CopyEnd& end, Database& database) {
+    RETURN_IF_ERROR(list_keys(end, database));
+    Strings keys = std::exchange(database.keys, {});
+    std::ranges::sort(keys);
+    keys.erase(std::unique(keys.begin(), keys.end()), keys.end());
+    return keys;
+  }
+
+  // Fails if the copy would overwrite or delete keys in the target without the user's consent. If
+  // --mirror would delete most keys, the source has probably lost its data, or is the wrong one.
+  Status check_consent() {
+    if (is_forced_ && (mirrors_ || !follows_) && !is_dry_run_) {
+      return Status::success();
     }
-    Strings target_keys = std::exchange(database.keys, {});
-    if (target_keys.empty()) {
+    for (Database& database : databases_) {
+      RETURN_IF_ERROR(check_database(database));
+    }
+    if (!mirrors_ || is_forced_ || census.only_in_target <= census.in_both) {
+      return Status::success();
+    }
+    return Status(
+        Code::kPreconditionFailed,
+        "--mirror would delete " + std::to_string(census.only_in_target) + " of the " +
+            std::to_string(census.only_in_target + census.in_both) + " keys in " + target_.label +
+            ", so nothing was changed. Check that " + source_.label +
+            " has the data, and that you have named the right keyspace; if so, add --force");
+  }
+
+  // --follow deletes the keys that the source lacks, so it needs an empty target or --mirror.
+  Status check_database(Database& database) {
+    const Result<Strings> target_keys = sorted_keys(target_, database);
+    RETURN_IF_ERROR(target_keys);
+    if (target_keys->empty() && !is_dry_run_) {
       return Status::success();
     }
     const std::string name = target_.describe_database(database.target);
-    if (follows_) {
+    if (follows_ && !mirrors_ && !target_keys->empty()) {
       return Status(Code::kAlreadyExists,
                     name + " has keys, so nothing was copied; use --mirror to replace them");
     }
-    std::ranges::sort(target_keys);
-    RETURN_IF_ERROR(list_keys(source_, database));
-    for (const std::string& key : std::exchange(database.keys, {})) {
-      if (std::ranges::binary_search(target_keys, key)) {
+    const Result<Strings> source_keys = sorted_keys(source_, database);
+    RETURN_IF_ERROR(source_keys);
+    census.in_source += source_keys->size();
+    for (const std::string& key : *target_keys) {
+      const bool is_in_both = std::ranges::binary_search(*source_keys, key);
+      if (is_in_both && !overwrites_) {
         return already_exists_error("the key " + escape_for_terminal(key) + " of " + name);
       }
+      ++(is_in_both ? census.in_both : census.only_in_target);
     }
     return Status::success();
   }
@@ -283,6 +319,9 @@ class DatabaseCopier {
     }
     library_failures_.clear();
     const auto run_library_command = [&](const std::string& name, const Strings& command) {
+      if (is_dry_run_) {
+        return true;
+      }
       const Status status = target_.run_one(command).status();
       if (!status.ok()) {
         library_failures_.emplace(name, status.message());
@@ -291,7 +330,7 @@ class DatabaseCopier {
     };
     for (const auto& [name, code] : *target_libraries) {
       if (covers_keyspace && !source_libraries->contains(name) && deletes_extra_keys()) {
-        run_library_command(name, {"FUNCTION", "DELETE", name});
+        deleted_libraries += run_library_command(name, {"FUNCTION", "DELETE", name}) ? 1 : 0;
       } else if (covers_keyspace && !source_libraries->contains(name)) {
         library_failures_.emplace(name, "it exists only in " + target_.label);
       }
@@ -465,9 +504,9 @@ class DatabaseCopier {
   // ---- following --------------------------------------------------------------------------------
 
   enum class Round : uint8_t {
-    kChanged,    // copies and compares the keys that have changed
-    kRehearsal,  // also the failed keys, and all streams, since Redis does not report their groups
-    kLast,       // the same, after the writers have stopped
+    kChanged,      // copies and compares the keys that have changed
+    kRehearsal,    // also the failed keys, and the streams whose consumer groups differ
+    kLast,         // the same, after the writers have stopped
     kCompareOnly,  // only compares the keys that have changed
   };
 
@@ -556,7 +595,7 @@ class DatabaseCopier {
            round == Round::kCompareOnly ? changed_keys_ : changes.new_keys) {
         database.verified_streams.erase(key);
       }
-      choose_keys(database, round);
+      RETURN_IF_ERROR(choose_keys(database, round));
     }
     if (round != Round::kCompareOnly) {
       RETURN_IF_ERROR(for_each_batch("copying", &DatabaseCopier::copy));
@@ -576,7 +615,7 @@ class DatabaseCopier {
     return Status::success();
   }
 
-  void choose_keys(Database& database, Round round) const {
+  Status choose_keys(Database& database, Round round) {
     Strings& keys = database.keys;
     if (database.has_had_keys) {
       keys.assign(changed_keys_.begin(), changed_keys_.end());
@@ -587,12 +626,29 @@ class DatabaseCopier {
           keys.push_back(key);
         }
       }
-      keys.insert(keys.end(), database.streams.begin(), database.streams.end());
+      RETURN_IF_ERROR(add_differing_streams(database));
     }
     for (const std::string& key : keys) {
       database.failures.erase(key);
       database.disturbed_keys.erase(key);
     }
+    return Status::success();
+  }
+
+  // Redis reports every change of a stream's entries, but not those of its groups or of XSETID.
+  Status add_differing_streams(Database& database) {
+    Strings unchanged;
+    std::ranges::set_difference(database.streams, changed_keys_, std::back_inserter(unchanged));
+    for (Keys rest = unchanged; !rest.empty();) {
+      const Keys keys = rest.first(std::min(kKeysPerPipeline, rest.size()));
+      rest = rest.subspan(keys.size());
+      RETURN_IF_ERROR(select(database));
+      const Result<Strings> differing = streams_with_other_outline(source_, target_, keys);
+      RETURN_IF_ERROR(differing);
+      database.keys.insert(database.keys.end(), differing->begin(), differing->end());
+      RETURN_IF_ERROR(poll_changes());
+    }
+    return Status::success();
   }
 
   // Adds the keys that have changed in the target for another reason than this round's copying.
@@ -674,7 +730,9 @@ class DatabaseCopier {
   std::optional<system::GracefulStop> stop_;  // set once --follow has completed the copy
   const bool follows_;
   const bool mirrors_;
+  const bool is_forced_;
   const bool overwrites_;
+  const bool is_dry_run_;
   CopyEnd& source_;
   CopyEnd& target_;
   KeyChanges source_changes_;
@@ -686,11 +744,40 @@ class DatabaseCopier {
   Failures library_failures_;
 };
 
+std::string dry_run_summary(const CommandContext& context, const DatabaseCopier& copier) {
+  const bool mirrors = context.arguments().has("--mirror");
+  const auto& [in_source, in_both, only_in_target] = copier.census;
+  if (context.json()) {
+    return json::serialize(json::object{{"dry_run", true},
+                                        {"copied", in_source},
+                                        {"overwritten", in_both},
+                                        {"deleted", mirrors ? only_in_target : 0},
+                                        {"extra", mirrors ? 0 : only_in_target},
+                                        {"libraries", copier.libraries},
+                                        {"deleted_libraries", copier.deleted_libraries}});
+  }
+  std::string text = "dry run, nothing changed: " + std::to_string(in_source) + " keys copied";
+  const auto add = [&text](uint64_t count, const char* what) {
+    if (count != 0) {
+      text += ", " + std::to_string(count) + what;
+    }
+  };
+  add(in_both, " of them overwritten");
+  add(only_in_target, mirrors ? " deleted" : " only in the target");
+  add(copier.libraries, " libraries copied");
+  add(copier.deleted_libraries, " libraries deleted");
+  return text;
+}
+
 // Runs the copy, and prints its verdict.
 ExitCode run_copier(CommandContext& context, DatabaseCopier& copier) {
   if (const Status status = copier.run(); !status.ok()) {
     context.report_partial_progress("copied", copier.copied);
     return context.fail(status);
+  }
+  if (context.arguments().has("--dry-run")) {
+    context.print(dry_run_summary(context, copier) + "\n");
+    return ExitCode::kDone;
   }
   const json::object summary_json = {{"copied", copier.copied},
                                      {"deleted", copier.deleted},

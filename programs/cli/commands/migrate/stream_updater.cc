@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Errors only make these functions return false. If one persists, the whole copy reports it.
+// Errors only make verify_stream() and update_stream() return false. If one persists, the whole
+// copy reports it.
 #include "programs/cli/commands/migrate/stream_updater.h"
 
 #include <algorithm>
@@ -57,6 +58,32 @@ Result<EntryPage> find_missing_entries(RedisEndpoint& peer, const std::string& k
   return missing;
 }
 
+// Compares two commands of read_keys(). Some end with a time that was computed from a duration.
+bool is_equivalent(const Strings& left, const Strings& right) {
+  constexpr int64_t kTimeErrorMillis = 1'000;
+  if (left[0] != "XCLAIM" && left[0] != "PEXPIREAT") {
+    return left == right;
+  }
+  return std::equal(left.begin(), left.end() - 1, right.begin(), right.end() - 1) &&
+         std::abs(std::atoll(left.back().c_str()) - std::atoll(right.back().c_str())) <
+             kTimeErrorMillis;
+}
+
+// The commands that rebuild several streams, except for their entries. Servers list groups and
+// consumers in the order of their names, so equal streams have their commands in the same order.
+class OutlineRecorder final : public KeySink {
+ public:
+  OutlineRecorder() {
+    skips_entries = [](auto&) { return true; };
+  }
+  Status add_command(const std::string& key, Strings command) override {
+    commands[key].push_back(std::move(command));
+    return Status::success();
+  }
+
+  std::map<std::string, std::vector<Strings>> commands;
+};
+
 // The commands that rebuild a stream, except for its entries.
 class StreamOutline final : public KeySink {
  public:
@@ -86,15 +113,9 @@ class StreamOutline final : public KeySink {
   // True if this outline has the part that `removal` removes, in the state that `creation` gives
   // it.
   [[nodiscard]] bool has_part(const Strings& removal, const Strings& creation) const {
-    constexpr int64_t kDeliveryTimeErrorMillis = 1'000;
     const auto found = creations.find(removal);
-    if (found == creations.end() || creation[0] != "XCLAIM") {
-      return found != creations.end();
-    }
-    const Strings& own = found->second;
-    return std::equal(own.begin(), own.end() - 1, creation.begin()) &&
-           std::abs(std::atoll(own.back().c_str()) - std::atoll(creation.back().c_str())) <
-               kDeliveryTimeErrorMillis;
+    return found != creations.end() &&
+           (creation[0] != "XCLAIM" || is_equivalent(found->second, creation));
   }
   [[nodiscard]] const std::string& last_id() const { return counters[1][2]; }
   [[nodiscard]] const std::string& max_deleted_id() const { return counters[1].back(); }
@@ -150,6 +171,22 @@ bool verify_stream(RedisEndpoint& source, RedisEndpoint& target, const std::stri
                              check_page)
              .ok() &&
          is_verified;
+}
+
+Result<Strings> streams_with_other_outline(RedisEndpoint& source, RedisEndpoint& target,
+                                           std::span<const std::string> keys) {
+  OutlineRecorder wanted;
+  OutlineRecorder present;
+  RETURN_IF_ERROR(read_keys(source, keys, wanted));
+  RETURN_IF_ERROR(read_keys(target, keys, present));
+  Strings differing;
+  for (const std::string& key : keys) {
+    if (wanted.failures.contains(key) || present.failures.contains(key) ||
+        !std::ranges::equal(wanted.commands[key], present.commands[key], is_equivalent)) {
+      differing.push_back(key);
+    }
+  }
+  return differing;
 }
 
 bool update_stream(RedisEndpoint& source, RedisEndpoint& target, const std::string& key,

@@ -7,6 +7,7 @@
 #pragma once
 
 #include <functional>
+#include <span>
 #include <string>
 
 #include "programs/cli/commands/migrate/redis_endpoint.h"
@@ -16,6 +17,12 @@ namespace quorate::cli {
 // Returns true if the copy is verified, given that it was up to the ID `after`.
 [[nodiscard]] bool verify_stream(RedisEndpoint& source, RedisEndpoint& target,
                                  const std::string& key, const std::string& after = "0-0");
+
+// Returns those of the streams whose copies differ in anything but the contents of entries: in
+// their counters, groups, consumers, pending entries or TTLs. The reads are pipelined.
+[[nodiscard]] Result<Strings> streams_with_other_outline(RedisEndpoint& source,
+                                                         RedisEndpoint& target,
+                                                         std::span<const std::string> keys);
 
 // Copies the new entries, the deletions and the groups. Returns true if the copy is verified again,
 // and false if the key must be copied whole. `may_be_replaced` gets the length of the source.
