@@ -346,7 +346,10 @@ const Command kRestoreCommand = {
     "  quorate restore /var/backups/quorate --at 3:120 --keyspace orders\n"
     "To recover deleted keys in a cluster that is in use, and keep later writes:\n"
     "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --missing\n"
-    "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --prefix user:7",
+    "  quorate restore /var/backups/quorate --at 2026-01-31T10:00:00Z --prefix user:7\n"
+    "To undo the first FLUSHALL after a time (likewise flushdb: and drop:), as 'quorate cluster\n"
+    "events' recommends:\n"
+    "  quorate restore DIR --missing --keyspace shop --at flushall:2026-01-31T10:00:00Z",
     kRestoreFlags,
     1,
     1,

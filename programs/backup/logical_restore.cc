@@ -4,12 +4,14 @@
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 #include <map>
+#include <thread>
 
 #include "base/hash.h"
 #include "base/text.h"
 #include "kv/client/keyspaces.h"
 #include "kv/machine/state.h"
 #include "meta/state.h"
+#include "programs/cli/commands/kv.h"
 #include "programs/cli/commands/migrate/batch_uploader.h"
 #include "programs/cli/commands/migrate/key_copier.h"
 #include "programs/cli/requests.h"
@@ -91,6 +93,17 @@ const std::string& hash_tag_for(std::string_view key) {
   return kHashTagBySlot[slot_of(key)];
 }
 
+// A temporary key consists of a hash tag, this marker and a number. A restore deletes the keys with
+// its own marker, which an interrupted run has left. Restores of different prefixes have different
+// markers, so that they can run at the same time.
+std::string temporary_key_marker(const std::optional<std::string>& prefix) {
+  return ":quorate-restore:" + (prefix.has_value() ? std::to_string(hash64(*prefix, 0)) + "-" : "");
+}
+
+bool is_temporary_key(std::string_view key, std::string_view marker) {
+  return key.starts_with('{') && key.substr(key.find('}') + 1).starts_with(marker);
+}
+
 // Counts the keys that an AtomicKeyWriter has stored, and lists those that it has skipped because a
 // client created a key of the same name during the restore.
 class KeyCountingEndpoint final : public RedisEndpoint {
@@ -164,12 +177,13 @@ class AtomicKeyWriter final : public KeySink {
  public:
   // `shift_millis` is added to all expiry times. With --shift-ttls it is the age of the backup, so
   // that each key gets the TTL that it had left then.
-  AtomicKeyWriter(RedisEndpoint& target, bool keeps_existing, int64_t shift_millis,
+  AtomicKeyWriter(RedisEndpoint& target, const LogicalRestoreOptions& options, int64_t shift_millis,
                   ProgressReporter& progress)
       : target_(target),
         expirer_(target),
         writer_(expirer_),
-        keeps_existing_(keeps_existing),
+        keeps_existing_(options.keeps_existing),
+        marker_(temporary_key_marker(options.prefix)),
         shift_millis_(shift_millis),
         progress_(progress) {}
 
@@ -197,8 +211,7 @@ class AtomicKeyWriter final : public KeySink {
       return writer_.add_command(key, std::move(command));
     }
     if (name == "DEL") {  // the first command of every collection
-      staged_.push_back(
-          {key, hash_tag_for(key) + ":quorate-restore:" + std::to_string(next_temporary_id_++)});
+      staged_.push_back({key, hash_tag_for(key) + marker_ + std::to_string(next_temporary_id_++)});
     }
     StagedKey& staged = staged_.back();
     if (name == "PEXPIREAT") {
@@ -348,6 +361,7 @@ class AtomicKeyWriter final : public KeySink {
   StagedKeyExpirer expirer_;
   KeyWriter writer_;
   const bool keeps_existing_;
+  const std::string marker_;
   const int64_t shift_millis_;
   ProgressReporter& progress_;
   uint64_t next_temporary_id_ = random_id();
@@ -375,6 +389,15 @@ class LogicalRestorer {
   Status select_keyspaces(const meta::State& catalogue);
   Status decide_on_settings();
   Status create_keyspace(kv::Keyspace& keyspace);
+  Status delete_temporary_keys(const std::string& database);
+  Status create_index(const std::string& keyspace, const boost::json::object& index);
+  Status copy_setting(const std::string& keyspace, const std::string& name,
+                      const std::string& value);
+  Status copy_libraries(RedisEndpoint& source, const std::string& keyspace);
+  void warn_of_kept(const std::string& keyspace, const std::string& thing) {
+    restored_.warnings.insert(keyspace + " keeps its current " + escape_for_terminal(thing) +
+                              ", which differs from the backup");
+  }
   Status update_keyspace(const std::string& name, const boost::json::object& settings);
   Status copy_group(uint32_t number);
   Status copy_keys(RebuiltState& group, const kv::Keyspace& keyspace);
@@ -399,6 +422,7 @@ class LogicalRestorer {
   const Stamp backup_time_;  // the moment of the backup
   const Stamp now_;          // the time against which TTLs are judged
   std::vector<kv::Keyspace> keyspaces_;
+  bool has_created_keyspace_ = false;
   // The original settings of the queues, which are applied only after all messages are copied.
   // Until then, each queue is paused and has no size limits, so that all messages fit and none is
   // consumed early.
@@ -415,6 +439,9 @@ Status LogicalRestorer::run() {
   for (kv::Keyspace& keyspace : keyspaces_) {
     if (writes_settings()) {
       RETURN_IF_ERROR(create_keyspace(keyspace));
+    }
+    if (!options_.is_dry_run && (options_.keyspace.has_value() || options_.is_forced)) {
+      RETURN_IF_ERROR(delete_temporary_keys(keyspace.name));
     }
   }
   for (uint32_t number = 1; number < plan_.groups(); ++number) {
@@ -452,13 +479,20 @@ Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
                          object.partitions, *settings});
     }
   }
+  std::string names;
   for (const kv::Keyspace& parent : parents) {
+    names += (names.empty() ? "" : ", ") + parent.name;
     keyspaces_.push_back(parent);
     for (redis::DbIndex db = 1; db < redis::kDatabaseCount; ++db) {
       keyspaces_.push_back({.name = kv::name_of_database(db, parent.name),
                             .id = kv::keyspace_of(parent.id, db),
-                            .partitions = parent.partitions});
+                            .partitions = parent.partitions,
+                            .settings = {.is_volatile = parent.settings.is_volatile}});
     }
+  }
+  if (options_.is_only_missing && options_.is_keyspace_implied && parents.size() > 1) {
+    return Status(Code::kInvalidArgument,
+                  "the backup has several keyspaces, so choose one with --keyspace: " + names);
   }
   if (!options_.keyspace.has_value()) {
     return Status::success();
@@ -481,17 +515,28 @@ Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
   return Status::success();
 }
 
-// --missing must not undo later changes of settings or functions, so it restores them only with a
-// keyspace that was dropped.
+// --missing must not undo later changes of settings or functions, so it restores them only if the
+// keyspace was dropped. A keyspace with another id is a new one, which an interrupted restore or
+// the operator has created since.
 Status LogicalRestorer::decide_on_settings() {
+  const kv::Keyspace& keyspace = keyspaces_.front();
   restored_.has_settings = !options_.prefix.has_value();
   if (restored_.has_settings && options_.is_only_missing) {
-    const Status found =
-        context_.call({.target = "/v1/keyspaces/" + percent_encode(*options_.keyspace)}).status();
-    if (found.code() != Code::kNotFound) {
+    const Result<client::HttpResponse> found =
+        context_.call({.target = "/v1/keyspaces/" + percent_encode(*options_.keyspace)});
+    if (found.status().code() != Code::kNotFound) {
       RETURN_IF_ERROR(found);
     }
-    restored_.has_settings = !found.ok() && keyspaces_.front().catalog_id != 0;
+    const bool is_same = found.ok() && options_.is_same_cluster &&
+                         get_number(response_object(found), "id") == keyspace.id.value();
+    restored_.has_settings = keyspace.catalog_id != 0 && !is_same;
+  }
+  if (options_.keyspace.has_value() && keyspace.settings.is_volatile) {
+    const std::string text = keyspace.name + " is volatile, so no backup has its keys";
+    if (!restored_.has_settings) {
+      return Status(Code::kPreconditionFailed, text);
+    }
+    restored_.warnings.insert(text);
   }
   if (restored_.has_settings && options_.keyspace.has_value()) {
     progress_.clear();
@@ -504,7 +549,8 @@ Status LogicalRestorer::decide_on_settings() {
 // Creates the keyspace in the cluster. Its quota is only set by apply_deferred_settings(), after
 // the keys are copied. An existing keyspace keeps its settings, with two exceptions. The default
 // keyspace gets those from the backup. A keyspace without a quota gets the backup's quota, because
-// an interrupted restore may have created it.
+// an interrupted restore may have created it; with --missing, only if nobody has configured it
+// since.
 Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
   boost::json::object settings = {{"compress_above", keyspace.settings.compress_above}};
   if (keyspace.settings.is_volatile) {
@@ -512,6 +558,9 @@ Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
   }
   if (keyspace.settings.has_local_reads) {
     settings["local_reads"] = true;
+  }
+  if (kv::db_of(keyspace.id) != 0) {
+    return Status::success();
   }
   if (keyspace.catalog_id == 0) {
     const bool has_default_compression =
@@ -524,17 +573,24 @@ Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
   settings["name"] = keyspace.name;
   settings["partitions"] = std::min<uint64_t>(keyspace.partitions.size(), options_.target_groups);
   const Status status = post(context_, "/v1/keyspaces", settings).status();
+  has_created_keyspace_ = status.ok();
   if (status.code() != Code::kAlreadyExists) {
     return status;
   }
-  const Result<client::HttpResponse> existing =
+  const Result<client::HttpResponse> response =
       context_.call({.target = "/v1/keyspaces/" + percent_encode(keyspace.name)});
-  if (get_number(response_object(existing), "keys_max") +
-          get_number(response_object(existing), "bytes_max") !=
-      0) {
-    keyspace.settings.keys_max = keyspace.settings.bytes_max = 0;
+  RETURN_IF_ERROR(response);
+  const boost::json::object existing = response_object(response);
+  const std::pair quota(get_number(existing, "keys_max"), get_number(existing, "bytes_max"));
+  if (quota.first + quota.second == 0 &&
+      (!options_.is_only_missing || get_number(existing, "revision") == 1)) {
+    return Status::success();
   }
-  return existing.status();
+  if (quota != std::pair(keyspace.settings.keys_max, keyspace.settings.bytes_max)) {
+    warn_of_kept(keyspace.name, "quota");
+  }
+  keyspace.settings.keys_max = keyspace.settings.bytes_max = 0;
+  return Status::success();
 }
 
 Status LogicalRestorer::update_keyspace(const std::string& name,
@@ -555,8 +611,7 @@ Status LogicalRestorer::apply_deferred_settings() {
     }
   }
   for (const auto& [keyspace, body] : indexes_) {
-    const UrlBuilder url = UrlBuilder("/v1/kv:create_index").add("keyspace", keyspace);
-    RETURN_IF_ERROR(post(context_, url.text(), parse_object(body)));
+    RETURN_IF_ERROR(create_index(keyspace, parse_object(body)));
   }
   for (const auto& [name, settings] : queue_settings_) {
     RETURN_IF_ERROR(call_verb(context_, queue::make_configure_command(name, settings)));
@@ -564,7 +619,59 @@ Status LogicalRestorer::apply_deferred_settings() {
   return Status::success();
 }
 
+// Waits for the build, which fails if a client has written a duplicate of a unique value meanwhile.
+Status LogicalRestorer::create_index(const std::string& keyspace,
+                                     const boost::json::object& index) {
+  const std::string name = get_bytes(index, "index");
+  const std::string query = "?keyspace=" + percent_encode(keyspace);
+  const Status created = post(context_, "/v1/kv:create_index" + query, index).status();
+  if (created.code() == Code::kAlreadyExists && options_.is_only_missing) {
+    warn_of_kept(keyspace, "index " + name);
+    return Status::success();
+  }
+  RETURN_IF_ERROR(created);
+  for (;; std::this_thread::sleep_for(std::chrono::milliseconds(50))) {
+    const Result<client::HttpResponse> list = context_.call({.target = "/v1/kv:indexes" + query});
+    RETURN_IF_ERROR(list);
+    std::string stage = "deleted";
+    const boost::json::object body = response_object(list);
+    for (const boost::json::value& each : get_list(body, "indexes")) {
+      if (get_bytes(each.as_object(), "index") == name) {
+        stage = get_bytes(each.as_object(), "state");
+      }
+    }
+    if (stage == enum_name(kv::IndexStage::kReady)) {
+      return Status::success();
+    }
+    if (stage != enum_name(kv::IndexStage::kBuilding)) {
+      return Status(
+          Code::kPreconditionFailed,
+          "the index " + escape_for_terminal(name) + " of " + keyspace +
+              " could not be built; 'quorate kv indexes' says why. Correct that, delete " +
+              "the index, and repeat the restore");
+    }
+  }
+}
+
 // ---- keys ---------------------------------------------------------------------------------------
+
+Status LogicalRestorer::delete_temporary_keys(const std::string& database) {
+  const std::string marker = temporary_key_marker(options_.prefix);
+  const auto delete_page = [&](const boost::json::array& items) {
+    std::vector<Strings> commands;
+    for (const boost::json::value& item : items) {
+      if (std::string key = get_bytes(item.as_object(), "key"); is_temporary_key(key, marker)) {
+        commands.push_back({"DEL", std::move(key)});
+      }
+    }
+    return KeyspaceEndpoint(context_, database).run(commands).status();
+  };
+  const Status status = for_each_page(context_, database, true, delete_page, "{");
+  if (status.code() == Code::kNotFound) {
+    return Status::success();
+  }
+  return status;
+}
 
 Status LogicalRestorer::copy_group(uint32_t number) {
   Result<RebuiltState> group = plan_.rebuild(number, progress_);
@@ -609,7 +716,7 @@ Status LogicalRestorer::copy_keys(RebuiltState& group, const kv::Keyspace& keysp
     for (const kv::Item& item : page.items) {
       if (item.expires <= now_) {
         ++restored_.expired;
-      } else {
+      } else if (!is_temporary_key(item.key, temporary_key_marker({}))) {
         keys.emplace_back(item.key);
       }
     }
@@ -649,7 +756,7 @@ Status LogicalRestorer::copy_page(RedisEndpoint& source, const std::string& keys
     return Status::success();
   }
   KeyCountingEndpoint counter(target);
-  AtomicKeyWriter writer(counter, options_.keeps_existing,
+  AtomicKeyWriter writer(counter, options_,
                          options_.shifts_ttls ? (wall_time() - backup_time_).millis() : 0,
                          progress_);
   Status status = read_keys(source, keys, writer);
@@ -711,17 +818,53 @@ Status LogicalRestorer::copy_scripts(RebuiltState& group, const kv::Keyspace& ke
        at.next()) {
     const std::string value(at.record());
     if (at.key().starts_with(settings_prefix)) {
-      RETURN_IF_ERROR(target.run_one(
-          {"CONFIG", "SET", std::string(at.key().substr(settings_prefix.size())), value}));
+      const std::string name(at.key().substr(settings_prefix.size()));
+      RETURN_IF_ERROR(copy_setting(keyspace.name, name, value));
     } else if (at.key().starts_with(scripts_prefix) && value.starts_with(zero_timestamp)) {
       RETURN_IF_ERROR(target.run_one({"SCRIPT", "LOAD", value.substr(zero_timestamp.size())}));
     }
   }
   RebuiltGroupEndpoint source(group, keyspace.id, now_);
+  return copy_libraries(source, keyspace.name);
+}
+
+// An equal value is written again, because an earlier attempt may have reached only some
+// partitions.
+Status LogicalRestorer::copy_setting(const std::string& keyspace, const std::string& name,
+                                     const std::string& value) {
+  KeyspaceEndpoint target(context_, keyspace);
+  if (options_.is_only_missing) {
+    const Result<ReplyTree> current = target.run_one({"CONFIG", "GET", name});
+    // A node of 0.3.0 refuses CONFIG GET, which must not prevent the undo of a drop.
+    if (current.status().code() != Code::kInvalidArgument || !has_created_keyspace_) {
+      RETURN_IF_ERROR(current);
+    }
+    if (current.ok() && !current->text.empty() && current->text != value) {
+      warn_of_kept(keyspace, name);
+      return Status::success();
+    }
+  }
+  return target.run_one({"CONFIG", "SET", name, value}).status();
+}
+
+Status LogicalRestorer::copy_libraries(RedisEndpoint& source, const std::string& keyspace) {
+  KeyspaceEndpoint target(context_, keyspace);
   const auto libraries = libraries_of(source);
   RETURN_IF_ERROR(libraries);
-  for (const auto& [library, code] : *libraries) {
-    RETURN_IF_ERROR(target.run_one({"FUNCTION", "LOAD", "REPLACE", code}));
+  const auto existing = libraries_of(target);
+  RETURN_IF_ERROR(existing);
+  for (const auto& [name, code] : *libraries) {
+    if (options_.is_only_missing && existing->contains(name) && existing->at(name) != code) {
+      warn_of_kept(keyspace, "library " + name);
+      continue;
+    }
+    const auto replies = target.run({{"FUNCTION", "LOAD", "REPLACE", code}});
+    RETURN_IF_ERROR(replies);
+    // Another library may have a function of the same name. That must not cost the remaining keys.
+    if (replies->front().is_error() && restored_.failed++ == 0) {
+      restored_.first_failure = escape_for_terminal("the library " + name + " in " + keyspace +
+                                                    ": " + replies->front().text);
+    }
   }
   return Status::success();
 }
@@ -931,7 +1074,7 @@ void list_queues(const RebuiltState& group, std::set<std::string>& names) {
 Strings selected_databases(const LogicalRestoreOptions& options) {
   const std::string& name = *options.keyspace;
   const bool is_single_database =
-      kv::parse_database_name(name) != 0 ||
+      options.is_one_database || kv::parse_database_name(name) != 0 ||
       (!options.is_only_missing && (options.prefix.has_value() || name == kv::kDefaultKeyspace));
   Strings names = {name};
   for (redis::DbIndex db = 1; !is_single_database && db < redis::kDatabaseCount; ++db) {

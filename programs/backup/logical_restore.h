@@ -22,8 +22,9 @@ struct LogicalRestoreOptions {
   std::optional<std::string> keyspace = {};  // copy only the keys of this keyspace
   std::optional<std::string> prefix = {};    // copy only the keys with this prefix, and no settings
   bool keeps_existing = false;
-  // --missing: copy all databases, list the existing keys, and keep an existing keyspace's
-  // settings.
+  bool is_keyspace_implied = false;  // --keyspace was not given, and `keyspace` is the default one
+  bool is_one_database = false;      // `keyspace` does not stand for all its databases
+  // --missing: copy all databases, list the existing keys, and keep all existing settings.
   bool is_only_missing = false;
   bool is_forced = false;
   bool is_dry_run = false;   // write nothing, count as if writing, and list the existing keys
@@ -49,10 +50,12 @@ struct RestoreCounts {
   // key does not stop the restore.
   uint64_t failed = 0;
   std::string first_failure = {};
+  std::set<std::string> warnings = {};  // about data that the restore has not brought back
 };
 
 // Returns the Redis databases that `options.keyspace` selects. The name of a keyspace selects all
-// 16. Without --missing, it selects only database 0 if it is "default" or a prefix is given.
+// 16. Without --missing, it selects only database 0 if it is "default" or a prefix is given. The
+// same holds for the undo of a FLUSHDB.
 [[nodiscard]] std::vector<std::string> selected_databases(const LogicalRestoreOptions& options);
 
 // Adds the names of a group's queues to `names`.

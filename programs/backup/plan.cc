@@ -10,8 +10,10 @@
 #include "meta/state.h"
 #include "programs/backup/temporary_files.h"
 #include "programs/cli/requests.h"
+#include "programs/cli/table.h"
 #include "raft/types.h"
 #include "server/all_services.h"
+#include "server/backup/backups.h"
 
 namespace quorate::cli {
 namespace {
@@ -30,21 +32,35 @@ uint64_t revision_of(const RebuiltState& rebuilt) {
   return rebuilt.service<kv::State>(state::ServiceId::kKv).revision().value();
 }
 
-// A restore to a given revision may have to stop inside a log entry, which can contain several
-// commands. RevisionApplyLimit stops applying them as soon as the group has reached that revision.
-class RevisionApplyLimit final : public state::ApplyBudget {
+// A flush or drop reaches the log within this time after its request, or else the request fails.
+constexpr uint64_t kDeletionSearchMillis = 30'000;
+
+// A restore may have to stop inside a log entry, which can contain several commands.
+class CommandLimit final : public state::ApplyBudget {
  public:
-  RevisionApplyLimit(const RebuiltState& rebuilt, uint64_t revision)
-      : rebuilt_(rebuilt), revision_(revision) {}
-  bool may_continue() override { return revision_of(rebuilt_) < revision_; }
+  explicit CommandLimit(size_t commands) : commands_left_(commands) {}
+  bool may_continue() override { return --commands_left_ > 0; }  // called after each command
 
  private:
-  const RebuiltState& rebuilt_;
-  const uint64_t revision_;
+  size_t commands_left_;
+};
+
+// Calls a function after each command of an entry, with its position. The answer is empty if the
+// command was refused before it reached its service.
+class CommandObserver final : public state::AnswerSink {
+ public:
+  using OnCommand = std::function<void(size_t ordinal, std::string_view answer)>;
+  explicit CommandObserver(OnCommand on_command) : on_command_(std::move(on_command)) {}
+  void on_answer(size_t ordinal, const Status& status, std::string_view answer) override {
+    on_command_(ordinal, status.ok() ? answer : "");
+  }
+
+ private:
+  const OnCommand on_command_;
 };
 
 // Applies the next entry exactly as a replica does (node/storage/group_state.h).
-Status apply_entry(const LogEntry& entry, RebuiltState& rebuilt,
+Status apply_entry(const LogEntry& entry, RebuiltState& rebuilt, state::AnswerSink* sink = nullptr,
                    state::ApplyBudget* budget = nullptr) {
   rebuilt.stamp = std::max(rebuilt.stamp, entry.timestamp);
   const state::ApplyContext context{rebuilt.stamp, ++rebuilt.applied};
@@ -56,8 +72,69 @@ Status apply_entry(const LogEntry& entry, RebuiltState& rebuilt,
   if (kind != raft::EntryKind::kCommand) {
     return Status::success();
   }
-  return rebuilt.machine->apply_with_budget(entry.payload, context, nullptr, budget,
-                                            applied_commands);
+  return rebuilt.machine->apply_with_budget(entry.payload, context, sink, budget, applied_commands);
+}
+
+uint64_t millis_of(Stamp stamp) { return static_cast<uint64_t>(stamp.millis()); }
+
+// Returns the keyspace, unless it does not exist or is being dropped.
+std::optional<kv::Keyspace> live_keyspace(const RebuiltState& meta_group, const std::string& name) {
+  const std::optional<meta::CatalogObject> object =
+      meta_group.service<meta::State>(state::ServiceId::kMeta).object(state::ServiceId::kKv, name);
+  if (!object.has_value()) {
+    return std::nullopt;
+  }
+  const Result<kv::KeyspaceSettings> settings = kv::decode_settings(object->options);
+  if (!settings.ok() || settings->stage == kv::KeyspaceSettings::LifecycleStage::kDropping) {
+    return std::nullopt;
+  }
+  return kv::Keyspace{.name = name,
+                      .id = kv::KeyspaceId(static_cast<uint32_t>(object->id)),
+                      .partitions = object->partitions};
+}
+
+// A logged command that has deleted all keys of a database in its group, or a step of that.
+struct LoggedDeletion {
+  RestorePoint::Deletion kind;
+  kv::KeyspaceId database;
+  bool is_step = false;
+  Revision revision = {};  // after an atomic flush that has found keys; otherwise zero
+};
+
+std::optional<LoggedDeletion> deletion_in(const state::BatchCommand& logged,
+                                          std::string_view encoded_answer) {
+  using enum RestorePoint::Deletion;
+  if (logged.service != state::ServiceId::kKv || encoded_answer.empty()) {
+    return std::nullopt;
+  }
+  const Result<kv::Command> command = kv::decode_command(state::without_routing(logged.body));
+  const kv::Answer answer = kv::decode_answer(encoded_answer);
+  if (!command.ok() || std::holds_alternative<Status>(answer)) {
+    return std::nullopt;
+  }
+  if (const auto* const drop = std::get_if<kv::DropKeyspace>(&*command)) {
+    return LoggedDeletion{kDrop, drop->keyspace};
+  }
+  if (const auto* const step = std::get_if<kv::DeleteRange>(&*command); step && step->is_flush) {
+    return LoggedDeletion{kFlushDb, step->keyspace, true};
+  }
+  const auto* const flush = std::get_if<kv::Flush>(&*command);
+  const auto* const result = std::get_if<kv::DeleteResult>(&answer);
+  if (flush == nullptr || result == nullptr || result->more) {
+    return std::nullopt;
+  }
+  return LoggedDeletion{flush->include_all_databases ? kFlushAll : kFlushDb, flush->keyspace, false,
+                        result->count == 0 ? Revision() : result->revision};
+}
+
+// True if the deletion has affected a database that the undo of `wanted` in `database` restores.
+bool overlaps(const LoggedDeletion& deletion, RestorePoint::Deletion wanted,
+              kv::KeyspaceId database) {
+  using enum RestorePoint::Deletion;
+  if (deletion.kind == kFlushDb && wanted == kFlushDb) {
+    return deletion.database == database;
+  }
+  return kv::parent_keyspace(deletion.database) == kv::parent_keyspace(database);
 }
 
 Status before_backup_error(uint64_t at_ms) {
@@ -104,7 +181,11 @@ Result<RestorePlan> RestorePlan::make(const std::string& path, const RestorePoin
     return from_base_backup(path, BodyReadMode::kVerify, progress);
   }
   if (point.revisions.empty()) {
-    return make_for_time(*archive, point.at_ms, progress);
+    Result<RestorePlan> plan = make_for_time(*archive, point, progress);
+    if (plan.ok() && point.before.has_value()) {
+      RETURN_IF_ERROR(plan->stop_before_deletion(point, keyspace, progress));
+    }
+    return plan;
   }
   // Backup files do not record revisions, so finding a revision requires replaying the log. Try the
   // base backups from the newest to the oldest. kAlreadyExists means that a base backup is already
@@ -129,11 +210,12 @@ Result<RestorePlan> RestorePlan::make(const std::string& path, const RestorePoin
   return Status(Code::kPreconditionFailed, status.message());
 }
 
-// Starts from the newest base backup that is not later than `at_ms`. If that backup is damaged, an
-// older one is used, with more log to replay.
-Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive,
-                                               std::optional<uint64_t> at_ms,
+// Starts from the newest base backup that is not later than the point's time. If that backup is
+// damaged, an older one is used, with more log to replay.
+Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive, const RestorePoint& point,
                                                ProgressReporter& progress) {
+  const std::optional<uint64_t> at_ms = point.at_ms;
+  const bool is_search = point.before.has_value();
   Status failure;
   uint64_t begin_ms = 0;
   for (auto base = archive.base_paths.rbegin(); base != archive.base_paths.rend(); ++base) {
@@ -141,7 +223,10 @@ Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive,
     if (file.ok()) {
       begin_ms = file->header().position.at_ms;
     }
-    if (file.ok() && at_ms.value_or(UINT64_MAX) < begin_ms) {
+    // The event of a deletion gives a time that is too early, perhaps before the first base backup.
+    const bool may_begin_later = is_search && std::next(base) == archive.base_paths.rend() &&
+                                 begin_ms <= *at_ms + 2 * server::Backups::kClockSkewMillisMax;
+    if (file.ok() && at_ms.value_or(UINT64_MAX) < begin_ms && !may_begin_later) {
       continue;
     }
     Result<RestorePlan> plan = from_base_backup(base->second, BodyReadMode::kVerify, progress);
@@ -151,8 +236,12 @@ Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive,
       }
       continue;
     }
-    const Status status =
-        plan->add_archive_logs(archive, base->first, at_ms, BodyReadMode::kVerify, progress);
+    const Status status = plan->add_archive_logs(archive, base->first,
+                                                 is_search ? *at_ms + kDeletionSearchMillis : at_ms,
+                                                 BodyReadMode::kVerify, progress);
+    if (is_search && (plan->end_position_.at_ms >= *at_ms || status.code() != Code::kCorrupted)) {
+      return plan;  // the search says if the log ends too early
+    }
     if (!status.ok()) {
       if (!failure.ok()) {
         return failure;
@@ -342,6 +431,7 @@ Status RestorePlan::stop_at_revisions(const RestorePoint& point, const std::stri
     limit_ms = std::max(limit_ms, *at_ms);
   }
   limit_ms_ = limit_ms;
+  is_by_revision_ = true;
   return Status::success();
 }
 
@@ -356,27 +446,152 @@ Result<uint64_t> RestorePlan::find_revision(uint32_t group, uint64_t target_revi
   if (revision_of(*rebuilt) > target_revision) {
     return Status(Code::kAlreadyExists, "the backup begins after " + name);
   }
-  TargetRevision found{target_revision};
+  Cutoff found;
   uint64_t at_ms = 0;
   const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
-    const bool is_before = revision_of(*rebuilt) < target_revision;
-    RETURN_IF_ERROR(apply_entry(entry, *rebuilt));
-    if (is_before) {
-      at_ms = static_cast<uint64_t>(rebuilt->stamp.millis());
+    bool is_before = revision_of(*rebuilt) < target_revision;
+    size_t commands = 0;  // those of this entry that are needed to reach the revision
+    CommandObserver observer([&](size_t ordinal, std::string_view) {
+      if (is_before) {
+        commands = ordinal + 1;
+        at_ms = millis_of(rebuilt->stamp);
+        is_before = revision_of(*rebuilt) < target_revision;
+      }
+    });
+    RETURN_IF_ERROR(apply_entry(entry, *rebuilt, &observer));
+    if (revision_of(*rebuilt) <= target_revision) {
+      return true;
     }
-    if (revision_of(*rebuilt) > target_revision) {
-      found.exceeded_at_index = rebuilt->applied.value();
-    } else {
-      found.exceeded_at_index = UINT64_MAX;
-    }
-    return found.exceeded_at_index == UINT64_MAX;
+    found = {rebuilt->applied.value(), commands};
+    return false;
   };
   RETURN_IF_ERROR(replay(group, *rebuilt, progress, on_entry));
   if (revision_of(*rebuilt) < target_revision) {
     return Status(Code::kNotFound, "the backup ends before " + name);
   }
-  revisions_[group] = found;
+  cutoffs_[group] = found;
   return at_ms;
+}
+
+// ---- finding a flush or drop --------------------------------------------------------------------
+
+// The partitions apply a flush at different times, while clients go on writing. So no single time
+// separates the writes that it has deleted from the later ones, and each group gets its own cutoff.
+Status RestorePlan::stop_before_deletion(const RestorePoint& point, const std::string& name,
+                                         ProgressReporter& progress) {
+  const Result<kv::Keyspace> keyspace = find_keyspace(point, name, progress);
+  RETURN_IF_ERROR(keyspace);
+  const kv::KeyspaceId database = kv::keyspace_of(keyspace->id, kv::parse_database_name(name));
+  size_t spared_groups = 0;
+  for (const GroupId group : keyspace->partitions) {
+    RETURN_IF_ERROR(find_deletion(group.value(), point, database, progress));
+    spared_groups += cutoffs_.contains(group.value()) ? 0 : 1;
+  }
+  const bool may_follow = end_position_.at_ms < *point.at_ms + kDeletionSearchMillis;
+  if (!limit_ms_.has_value() || (spared_groups > 0 && may_follow)) {
+    return no_deletion_error(point, name);
+  }
+  if (spared_groups > 0) {
+    warnings_.insert("the " + name_of(*point.before) + " did not reach all partitions in time; " +
+                     "the others are restored as of " + format_time(*limit_ms_));
+  }
+  return Status::success();
+}
+
+// Returns the keyspace that the deletion refers to, and stops the meta group before its drop.
+Result<kv::Keyspace> RestorePlan::find_keyspace(const RestorePoint& point, const std::string& name,
+                                                ProgressReporter& progress) {
+  const std::string parent = kv::parent_name(name);
+  if (parent == kv::kDefaultKeyspace) {
+    kv::Keyspace keyspace;
+    for (uint32_t group = 1; group <= header_.partitions; ++group) {
+      keyspace.partitions.emplace_back(group);
+    }
+    return keyspace;
+  }
+  Result<RebuiltState> meta_group = load_snapshot(0, progress);
+  RETURN_IF_ERROR(meta_group);
+  std::optional<kv::Keyspace> keyspace = live_keyspace(*meta_group, parent);
+  const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
+    if (millis_of(entry.timestamp) > *point.at_ms + kDeletionSearchMillis) {
+      return false;
+    }
+    RETURN_IF_ERROR(apply_entry(entry, *meta_group));
+    std::optional<kv::Keyspace> next = live_keyspace(*meta_group, parent);
+    if (!keyspace.has_value() || next.has_value() || millis_of(meta_group->stamp) < *point.at_ms) {
+      keyspace = std::move(next);
+      return true;
+    }
+    cutoffs_[0] = {meta_group->applied.value(), 0};
+    if (point.before == RestorePoint::Deletion::kDrop) {
+      limit_ms_ = millis_of(meta_group->stamp);
+    }
+    return false;
+  };
+  RETURN_IF_ERROR(replay(0, *meta_group, progress, on_entry));
+  if (!keyspace.has_value()) {
+    return no_deletion_error(point, name);
+  }
+  return *keyspace;
+}
+
+// Sets the cutoff of the group before the deletion, if it has one, and raises limit_ms_ to its
+// time.
+Status RestorePlan::find_deletion(uint32_t group, const RestorePoint& point,
+                                  kv::KeyspaceId database, ProgressReporter& progress) {
+  using enum RestorePoint::Deletion;
+  Result<RebuiltState> rebuilt = load_snapshot(group, progress);
+  RETURN_IF_ERROR(rebuilt);
+  std::optional<LoggedDeletion> first;
+  bool is_repeated = false;
+  const auto on_deletion = [&](const LoggedDeletion& deletion, size_t ordinal) {
+    // A step does not say whether it belongs to FLUSHALL or to FLUSHDB.
+    if (!first && (deletion.kind == point.before || (deletion.is_step && point.before != kDrop))) {
+      first = deletion;
+      cutoffs_[group] = {rebuilt->applied.value(), ordinal};
+      limit_ms_ = std::max(limit_ms_.value_or(0), millis_of(rebuilt->stamp));
+    } else if (first && (deletion.revision > first->revision || deletion.is_step)) {
+      is_repeated = true;  // the retry of a command has the revision of the first attempt
+    }
+  };
+  const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
+    state::BatchReader commands(entry.payload);
+    CommandObserver observer([&](size_t ordinal, std::string_view answer) {
+      state::BatchCommand command;
+      const auto deletion = commands.next(command) ? deletion_in(command, answer) : std::nullopt;
+      if (deletion.has_value() && overlaps(*deletion, *point.before, database)) {
+        on_deletion(*deletion, ordinal);
+      }
+    });
+    const uint64_t at_ms = millis_of(entry.timestamp);
+    if (at_ms > *point.at_ms + kDeletionSearchMillis) {
+      return false;
+    }
+    RETURN_IF_ERROR(apply_entry(entry, *rebuilt, at_ms < *point.at_ms ? nullptr : &observer));
+    return !is_repeated;
+  };
+  RETURN_IF_ERROR(replay(group, *rebuilt, progress, on_entry));
+  if (first.has_value() && first->is_step) {
+    warnings_.insert(
+        "the keys were deleted in steps, as in a keyspace with an index, so writes that were made "
+        "meanwhile may be missing");
+  } else if (is_repeated) {
+    warnings_.insert(
+        "a second flush has followed, so the writes in between are missing; to find it, repeat the "
+        "restore with a time just after the one in the summary");
+  }
+  return Status::success();
+}
+
+Status RestorePlan::no_deletion_error(const RestorePoint& point, const std::string& name) const {
+  const uint64_t end_ms = *point.at_ms + kDeletionSearchMillis;
+  std::string text = "the archive has no complete " + name_of(*point.before) + " of " +
+                     escape_for_terminal(name) + " between " + format_time(*point.at_ms) + " and " +
+                     format_time(end_ms);
+  if (end_position_.at_ms < end_ms) {
+    text += "; it ends at " + format_time(end_position_.at_ms) + ", so let the archiver catch up";
+  }
+  return Status(Code::kNotFound, text);
 }
 
 // ---- replaying the blocks -----------------------------------------------------------------------
@@ -384,17 +599,15 @@ Result<uint64_t> RestorePlan::find_revision(uint32_t group, uint64_t target_revi
 Result<RebuiltState> RestorePlan::rebuild(uint32_t group, ProgressReporter& progress) const {
   Result<RebuiltState> rebuilt = load_snapshot(group, progress);
   RETURN_IF_ERROR(rebuilt);
-  const auto revision = revisions_.find(group);
+  const Cutoff cutoff = cutoffs_.contains(group) ? cutoffs_.at(group) : Cutoff();
   const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
-    if (revision != revisions_.end() &&
-        rebuilt->applied.value() + 1 == revision->second.exceeded_at_index) {
-      RevisionApplyLimit apply_limit(*rebuilt, revision->second.revision);
-      if (apply_limit.may_continue()) {
-        RETURN_IF_ERROR(apply_entry(entry, *rebuilt, &apply_limit));
+    if (rebuilt->applied.value() + 1 == cutoff.index) {
+      if (CommandLimit limit(cutoff.commands); cutoff.commands > 0) {
+        RETURN_IF_ERROR(apply_entry(entry, *rebuilt, nullptr, &limit));
       }
       return false;
     }
-    if (static_cast<uint64_t>(entry.timestamp.millis()) > limit_ms_.value_or(UINT64_MAX)) {
+    if (millis_of(entry.timestamp) > limit_ms_.value_or(UINT64_MAX)) {
       return false;
     }
     RETURN_IF_ERROR(apply_entry(entry, *rebuilt));

@@ -9,9 +9,11 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
+#include "kv/client/keyspaces.h"
 #include "programs/backup/archive.h"
 #include "programs/backup/backup_file.h"
 #include "programs/backup/progress.h"
@@ -50,7 +52,7 @@ class RestorePlan {
   using BodyReadMode = BlockReader::BodyReadMode;
 
   // Plans a restore to `point`. `path` is a backup file or an archive directory. If `point` is a
-  // bare revision such as "120", it is taken as a revision of `keyspace`.
+  // bare revision such as "120", or a flush or drop, it refers to `keyspace`.
   [[nodiscard]] static Result<RestorePlan> make(const std::string& path, const RestorePoint& point,
                                                 const std::string& keyspace,
                                                 ProgressReporter& progress);
@@ -75,8 +77,10 @@ class RestorePlan {
   // Returns true if the restore point (--at) is defined for this group. A time applies to all
   // groups, but a list of revisions applies only to the groups that it names.
   [[nodiscard]] bool has_restore_point(uint32_t group) const {
-    return revisions_.empty() || revisions_.contains(group);
+    return !is_by_revision_ || cutoffs_.contains(group);
   }
+  // Says which writes the undo of a flush or drop cannot bring back.
+  [[nodiscard]] const std::set<std::string>& warnings() const { return warnings_; }
 
  private:
   struct BlockLocation {
@@ -89,16 +93,17 @@ class RestorePlan {
     uint64_t snapshot_bytes = 0;
     uint64_t last_index = 0;  // the log has no gap up to here
   };
-  struct TargetRevision {
-    uint64_t revision = 0;
-    uint64_t exceeded_at_index = UINT64_MAX;  // index of the first entry that exceeds `revision`
+  // The replay of a group ends within this entry, after this many of its commands.
+  struct Cutoff {
+    uint64_t index = UINT64_MAX;
+    size_t commands = 0;
   };
   using OnBlock = std::function<Result<bool>(const Block& block)>;
   // Returns false to end the replay.
   using OnEntry = std::function<Result<bool>(const LogEntry& entry)>;
 
   [[nodiscard]] static Result<RestorePlan> make_for_time(const Archive& archive,
-                                                         std::optional<uint64_t> at_ms,
+                                                         const RestorePoint& point,
                                                          ProgressReporter& progress);
   [[nodiscard]] bool add_block(const Block& block, BlockLocation location);
   [[nodiscard]] Status add_log_file(const std::string& path, std::optional<uint64_t> until_ms,
@@ -107,6 +112,14 @@ class RestorePlan {
                                          ProgressReporter& progress);
   [[nodiscard]] Result<uint64_t> find_revision(uint32_t group, uint64_t target_revision,
                                                ProgressReporter& progress);
+  [[nodiscard]] Status stop_before_deletion(const RestorePoint& point, const std::string& name,
+                                            ProgressReporter& progress);
+  [[nodiscard]] Result<kv::Keyspace> find_keyspace(const RestorePoint& point,
+                                                   const std::string& name,
+                                                   ProgressReporter& progress);
+  [[nodiscard]] Status find_deletion(uint32_t group, const RestorePoint& point,
+                                     kv::KeyspaceId database, ProgressReporter& progress);
+  [[nodiscard]] Status no_deletion_error(const RestorePoint& point, const std::string& name) const;
   [[nodiscard]] Status read_blocks(const std::vector<BlockLocation>& locations,
                                    ProgressReporter& progress, const OnBlock& on_block) const;
   [[nodiscard]] Result<RebuiltState> load_snapshot(uint32_t group,
@@ -119,7 +132,9 @@ class RestorePlan {
   std::vector<GroupBlocks> groups_;
   ClusterLogPosition end_position_;   // the replay stops at these log indexes
   std::optional<uint64_t> limit_ms_;  // if set, the replay also stops after this time
-  std::map<uint32_t, TargetRevision> revisions_;
+  std::map<uint32_t, Cutoff> cutoffs_;
+  bool is_by_revision_ = false;
+  std::set<std::string> warnings_;
 };
 
 }  // namespace quorate::cli

@@ -271,12 +271,33 @@ Status install_group_images(CommandContext& context, const RestorePlan& plan,
   return uploader.commit();
 }
 
-// Fails with kAlreadyExists if one of the groups from `first` through `last` is not empty.
-Status check_groups_empty(CommandContext& context, uint32_t first, uint32_t last,
-                          ProgressReporter& progress) {
+// Fails with kAlreadyExists if one of the groups from 1 through `last` is not empty. Like any
+// beginning of a restore, this aborts a restore that is in progress.
+Status check_groups_empty(CommandContext& context, uint32_t last, ProgressReporter& progress) {
   SnapshotUploader uploader(context, progress);
-  for (uint32_t group = first; group <= last; ++group) {
+  for (uint32_t group = 1; group <= last; ++group) {
     RETURN_IF_ERROR(uploader.begin(group, false));
+  }
+  return Status::success();
+}
+
+// Like check_groups_empty() for the groups from `first` on, but only reads.
+Status predict_groups_empty(CommandContext& context, uint32_t first) {
+  const Result<FileHeader> cluster = fetch_position(context);
+  RETURN_IF_ERROR(cluster);
+  for (uint32_t group = first; group < cluster->position.indexes.size(); ++group) {
+    UrlBuilder url("/cluster/restore/check");
+    url.add("group", std::to_string(group))
+        .add("through", std::to_string(cluster->position.indexes[group]));
+    const Result<client::HttpResponse> response = context.call({.target = url.text()});
+    if (response.status().code() == Code::kNotFound) {
+      return Status(Code::kPreconditionFailed,
+                    "the dry run of a whole restore needs nodes of release 0.4.0 or later");
+    }
+    RETURN_IF_ERROR(response);
+    if (!get_flag(response_object(response), "empty")) {
+      return Status(Code::kAlreadyExists, "the cluster is not empty");
+    }
   }
   return Status::success();
 }
@@ -348,8 +369,10 @@ Status restore_all(CommandContext& context, const RestorePlan& plan,
   Status status;
   if (installs_images) {
     status = install_group_images(context, plan, options, progress, restored);
+  } else if (options.is_dry_run) {
+    status = predict_groups_empty(context, reason.empty() ? 0 : 1);
   } else {
-    status = check_groups_empty(context, reason.empty() ? 0 : 1, options.target_groups, progress);
+    status = check_groups_empty(context, options.target_groups, progress);
   }
   if (!status.ok()) {
     restored = {};
@@ -428,13 +451,17 @@ Status execute_plan(CommandContext& context, const RestorePlan& plan, LogicalRes
     RETURN_IF_ERROR(prepare_logical_restore(context, plan, options, progress));
   }
   RETURN_IF_ERROR(copy_into_cluster(context, plan, options, progress, restored));
-  if (options.prefix.has_value() &&
-      restored.keys + restored.skipped_existing + restored.expired + restored.failed == 0) {
-    return Status(Code::kNotFound, "no key began with '" + *options.prefix +
-                                       "' at the restore point in keyspace " + *options.keyspace +
-                                       "; use --keyspace to select another one, such as db1");
+  const bool has_found_keys =
+      restored.keys + restored.skipped_existing + restored.expired + restored.failed > 0;
+  if (has_found_keys || restored.has_settings) {
+    return Status::success();
   }
-  return Status::success();
+  const std::string problem =
+      options.prefix.has_value() ? "no key began with '" + *options.prefix + "'" : "no key existed";
+  return Status(Code::kNotFound, problem + " at the restore point in keyspace " +
+                                     *options.keyspace +
+                                     "; use --keyspace to select another one, such as db1, or " +
+                                     "--at for another time");
 }
 
 // A restore reads its input twice, so a pipe is first copied into a temporary file. Returns a
@@ -491,6 +518,12 @@ boost::json::object summary_json_of(const RestorePlan& plan, const LogicalRestor
   boost::json::object summary = {{"stored", restored.keys},     {"kept", restored.skipped_existing},
                                  {"expired", restored.expired}, {"queues", restored.queues.size()},
                                  {"jobs", restored.jobs},       {"as_of_ms", plan.as_of_ms()}};
+  if (options.keyspace.has_value()) {
+    summary["keyspace"] = *options.keyspace;
+  }
+  if (!restored.warnings.empty()) {
+    summary["warnings"] = boost::json::array(restored.warnings.begin(), restored.warnings.end());
+  }
   if (options.is_forced) {
     summary["overwritten"] = restored.overwritten;
   }
@@ -521,6 +554,9 @@ std::string summary_of(const RestorePlan& plan, const LogicalRestoreOptions& opt
   add(restored.expired, " expired since the backup (see --shift-ttls)");
   add(restored.queues.size(), restored.queues.size() == 1 ? " queue" : " queues");
   add(restored.jobs, restored.jobs == 1 ? " stream job" : " stream jobs");
+  if (options.keyspace.has_value()) {
+    text += ", in keyspace " + *options.keyspace;
+  }
   text += ", as of " + format_time(plan.as_of_ms()) + "\n";
   if (restored.jobs == 0 || options.is_dry_run) {
     return text;
@@ -534,6 +570,7 @@ ExitCode restore(CommandContext& context) {
   const Arguments& arguments = context.arguments();
   LogicalRestoreOptions options{.keyspace = arguments.value("--keyspace"),
                                 .prefix = arguments.value("--prefix"),
+                                .is_keyspace_implied = !arguments.has("--keyspace"),
                                 .is_only_missing = arguments.has("--missing"),
                                 .is_forced = arguments.has("--force"),
                                 .is_dry_run = arguments.has("--dry-run"),
@@ -552,6 +589,10 @@ ExitCode restore(CommandContext& context) {
   if (!point.ok()) {
     return context.usage_error(point.status().message());
   }
+  if (point->before.has_value() && options.is_keyspace_implied) {
+    return context.usage_error("--at " + name_of(*point->before) + ":TIME needs --keyspace");
+  }
+  options.is_one_database = point->before == RestorePoint::Deletion::kFlushDb;
   ProgressReporter progress(&context.io());
   system::File spooled;
   const Result<std::string> path = spool(arguments.words[0], spooled, progress);
@@ -561,6 +602,12 @@ ExitCode restore(CommandContext& context) {
   Status status =
       plan.ok() ? execute_plan(context, *plan, options, progress, restored) : plan.status();
   progress.clear();
+  if (plan.ok()) {
+    restored.warnings.insert(plan->warnings().begin(), plan->warnings().end());
+  }
+  for (const std::string& warning : restored.warnings) {
+    context.io().error("warning: " + warning + "\n");
+  }
   if (status.ok() && restored.failed != 0) {
     status = Status(Code::kPreconditionFailed,
                     std::to_string(restored.failed) +

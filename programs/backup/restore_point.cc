@@ -13,8 +13,8 @@ using std::chrono::milliseconds;
 
 Status invalid_restore_point() {
   return Status(Code::kInvalidArgument,
-                "--at takes a time such as 2026-01-31T10:00:00Z or @1764000000, a revision, or a "
-                "cursor such as 3:120,4:7");
+                "--at takes a time such as 2026-01-31T10:00:00Z or @1764000000, a revision, a "
+                "cursor such as 3:120,4:7, or flushall:TIME, flushdb:TIME or drop:TIME");
 }
 
 // Parses a decimal number and removes it from the front of `text`. Returns false if there are no
@@ -140,18 +140,31 @@ bool parse_cursor(std::string_view text, std::map<uint64_t, uint64_t>& revisions
 }  // namespace
 
 Result<RestorePoint> parse_restore_point(std::string_view text) {
+  using enum RestorePoint::Deletion;
   RestorePoint point;
+  for (const RestorePoint::Deletion deletion : {kFlushAll, kFlushDb, kDrop}) {
+    if (const std::string prefix = name_of(deletion) + ":";
+        !point.before.has_value() && text.starts_with(prefix)) {
+      point.before = deletion;
+      text.remove_prefix(prefix.size());
+    }
+  }
   if (text.starts_with("@")) {
     point.at_ms = parse_seconds(text.substr(1));
   } else if (text.find('-') != text.npos) {
     point.at_ms = parse_date(text);
-  } else if (!parse_cursor(text, point.revisions)) {
+  } else if (point.before.has_value() || !parse_cursor(text, point.revisions)) {
     return invalid_restore_point();
   }
   if (point.is_newest()) {
     return invalid_restore_point();
   }
   return point;
+}
+
+std::string name_of(RestorePoint::Deletion deletion) {
+  constexpr const char* kNames[] = {"flushall", "flushdb", "drop"};
+  return kNames[static_cast<size_t>(deletion)];
 }
 
 std::string format_time(uint64_t at_ms) {

@@ -36,8 +36,18 @@ TEST(restore_point, is_parsed_from_a_time_or_a_revision) {
   }
 }
 
+TEST(restore_point, may_be_just_before_a_deletion) {
+  const Result<RestorePoint> point = parse_restore_point("flushdb:2026-01-31T10:00:00Z");
+  ASSERT_TRUE(point.ok());
+  EXPECT_EQ(point->before, RestorePoint::Deletion::kFlushDb);
+  EXPECT_EQ(point->at_ms, 1'769'853'600'000u);
+}
+
 TEST(restore_point, invalid_text_is_refused) {
   for (const char* const text : {"",
+                                 "drop:",
+                                 "drop:120",
+                                 "flushall:drop:@1",
                                  "now",
                                  "@",
                                  "@x",

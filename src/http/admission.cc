@@ -83,6 +83,23 @@ bool deletes_data(const SocketExchange& exchange) {
           changes_cluster(exchange));
 }
 
+// REQUIRES: deletes_data(exchange).
+listener::Deletion deletion_of(const SocketExchange& exchange) {
+  const Request& request = exchange.request();
+  const std::string_view pattern = exchange.route()->doc.pattern;
+  listener::Deletion deletion{.action = destructive_audit_action(request),
+                              .started_at = exchange.start_time()};
+  if (pattern == "/v1/keyspaces/{name}") {
+    deletion.kind = listener::Deletion::Kind::kDropKeyspace;
+    deletion.keyspace = request.path_parameter("name");
+  } else if (pattern == "/v1/kv:delete_range") {
+    deletion.kind = listener::Deletion::Kind::kKeys;
+    deletion.keyspace =
+        query_or_header(request, "keyspace", "Quorate-Keyspace").value_or("default");
+  }
+  return deletion;
+}
+
 // Returns an error if the node's present state does not allow an administrative request, or one
 // that bypasses the checks of node::RequestDispatcher.
 Status check_admin_allowed(const listener::Authenticator& authenticator,
@@ -277,8 +294,7 @@ void Connection::audit_response(const SocketExchange& exchange, int status) {
   const Request& request = exchange.request();
   const bool may_have_run = status < 300 || status == info_of(Code::kUnknownOutcome).http_status;
   if (deletes_data(exchange) && may_have_run && shared_->options.on_deletion) {
-    shared_->options.on_deletion(request.caller.get(), request.peer,
-                                 destructive_audit_action(request), exchange.start_time());
+    shared_->options.on_deletion(request.caller.get(), request.peer, deletion_of(exchange));
   }
   const bool is_denied = status == 401 || status == 403;
   if (shared_->options.authenticator == nullptr || !(is_denied || changes_cluster(exchange))) {

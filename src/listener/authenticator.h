@@ -27,10 +27,23 @@ struct Credentials {
   [[nodiscard]] bool empty() const { return user.empty() && secret.empty(); }
 };
 
-// Reports that a client has flushed or dropped data, by a request that arrived at `started_at`.
+// A client's request that has flushed or dropped data.
+struct Deletion {
+  enum class Kind : uint8_t {
+    kFlushAll,
+    kFlushDb,
+    kDropKeyspace,
+    kKeys,   // a range of keys, or a flush inside a script or a transaction
+    kOther,  // anything but keys, such as a queue
+  };
+  Kind kind = Kind::kOther;
+  std::string action = {};
+  std::string keyspace = {};  // or one of its databases; empty for kOther
+  Instant started_at = {};    // when the request arrived
+};
 // `caller` is null if access control is off.
-using OnDeletion = std::function<void(const Caller* caller, std::string_view peer,
-                                      std::string_view action, Instant started_at)>;
+using OnDeletion =
+    std::function<void(const Caller* caller, std::string_view peer, const Deletion& deletion)>;
 
 class Authenticator {
  public:

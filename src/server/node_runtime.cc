@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <cctype>
 #include <fstream>
 #include <iterator>
 #include <string>
@@ -879,25 +880,59 @@ void NodeRuntime::report_emptied_keyspaces() {
   }
 }
 
-// The event's time is one at which the deleted data still existed, by this node's clock.
+// The events are only in memory, so the log file gets the same text.
 void NodeRuntime::record_deletion(const Caller* caller, std::string_view peer,
-                                  std::string_view action, Instant started_at) {
+                                  const listener::Deletion& deletion) {
+  const std::string& action = deletion.action;
   const std::string title = (caller == nullptr ? "A client" : caller->name()) + " sent " +
-                            (is_utf8(action) ? std::string(action) : percent_encode(action));
+                            (is_utf8(action) ? action : percent_encode(action));
   const Instant now = clock_.now();
   if (std::exchange(last_deletion_, title) == title && now < next_equal_deletion_at_) {
     return;
   }
   next_equal_deletion_at_ = now + kEqualDeletionInterval;
-  const env::Clock& cluster_clock = node_->clock();
-  const Stamp received_at = cluster_clock.wall() - (cluster_clock.now() - started_at);
+  const std::string detail = "From " + std::string(peer) + "." + undo_advice(deletion);
+  log_.warning("deleted", {{"message", title + ". " + detail}});
   console_->record_event({.severity = ClusterEvent::Severity::kWarning,
                           .kind = "deleted",
                           .title = title,
-                          .detail = "From " + std::string(peer) + ". A restore with --at " +
-                                    format_timestamp(Stamp::from_millis(received_at.millis() - 1)) +
-                                    " has the data from before",
+                          .detail = detail,
                           .service = state::ServiceId::kMeta});
+}
+
+std::string NodeRuntime::undo_advice(const listener::Deletion& deletion) {
+  using enum listener::Deletion::Kind;
+  // A request with an unknown outcome may have any text as its keyspace, which no shell must get.
+  const bool is_name = std::ranges::all_of(deletion.keyspace, [](unsigned char c) {
+    return std::isalnum(c) != 0 || c == '-' || c == '_' || c == '.' || c == ':';
+  });
+  if (deletion.keyspace.empty() || !is_name) {
+    return "";
+  }
+  if (const std::optional<kv::KeyspaceId> id = keyspaces_->resolve_locally(deletion.keyspace);
+      id.has_value() && kv_->is_volatile(*id)) {
+    return " No backup has the keys of a volatile keyspace.";
+  }
+  if (!backups_->has_archive()) {
+    return " The cluster has no archive, so only an earlier backup has these keys.";
+  }
+  const env::Clock& cluster_clock = node_->clock();
+  const Stamp received_at = cluster_clock.wall() - (cluster_clock.now() - deletion.started_at);
+  const auto command = [&deletion](const std::string& point) {
+    return "run quorate restore DIR --missing --keyspace " + deletion.keyspace + " --at " + point +
+           " with the directory of the archive as DIR.";
+  };
+  // The restore searches the log from this time on, whose timestamps come from other clocks.
+  const std::string search =
+      format_timestamp(received_at - Duration::millis(Backups::kClockSkewMillisMax));
+  switch (deletion.kind) {
+    case kFlushAll: return " To undo it, " + command("flushall:" + search);
+    case kFlushDb: return " To undo it, " + command("flushdb:" + search);
+    case kDropKeyspace: return " To undo it, " + command("drop:" + search);
+    default:
+      return " To bring back the keys, without the writes of the last milliseconds, " +
+             command(format_timestamp(Stamp::from_millis(received_at.millis() - 1)));
+  }
 }
 
 void NodeRuntime::check_root_token() {

@@ -152,8 +152,9 @@ class NodeRuntime {
   void poll_memory(Instant now);
   void log_lost_writes();
   void report_emptied_keyspaces();
-  void record_deletion(const Caller* caller, std::string_view peer, std::string_view action,
-                       Instant started_at);
+  void record_deletion(const Caller* caller, std::string_view peer,
+                       const listener::Deletion& deletion);
+  [[nodiscard]] std::string undo_advice(const listener::Deletion& deletion);
   void check_root_token();
   void move_clients(const resp::Frontend::Moving& moving, Instant deadline);
   void stop_serving();

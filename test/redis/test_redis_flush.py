@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests FLUSHALL ASYNC and FLUSHDB ASYNC. src/kv/machine/flush_test.cc covers the time in which
-the flushed keys are still in memory."""
+"""Tests FLUSHALL and FLUSHDB. src/kv/machine/flush_test.cc covers the time in which the
+flushed keys are still in memory."""
 import json
 import pathlib
 import subprocess
@@ -114,6 +114,24 @@ def test_a_flush_reaches_transactions_watches_tracking_readers_and_cached_copies
     transaction.multi()
     with pytest.raises(redis.WatchError):
         transaction.set("key", "late").execute()
+
+
+@pytest.mark.parametrize("count, size", [(50_000, 1), (100, 1 << 20)])
+def test_a_plain_flush_is_one_event_and_replies_when_the_memory_is_free(directory, count, size):
+    with Cluster(directory, count=1, settings={**STEADY, "cluster.partitions": 1}) as cluster:
+        node = cluster.start().nodes[1]
+        client = connect(node)
+        if size == 1:
+            fill(client, count)
+        for key in range(count if size > 1 else 0):
+            client.set(key, b"v" * size)
+        with httpx.stream("GET", f"http://127.0.0.1:{node.http}/v1/kv:watch", timeout=60) as watch:
+            events = (json.loads(line)["type"] for line in watch.iter_lines())
+            assert next(events) == "ready"
+            pipeline = client.pipeline(transaction=False).flushall()
+            pipeline.config_set("maxmemory", "1gb")  # measures the memory at once
+            assert pipeline.info("memory").execute()[-1]["lazyfree_pending_objects"] == 0
+            assert next(event for event in events if event != "progress") == "flush"
 
 
 def test_a_keyspace_with_an_index_is_flushed_in_steps(steady):

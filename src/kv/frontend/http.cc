@@ -964,7 +964,7 @@ constexpr std::string_view kImportExportCommands =
     ",del,exists,get,hscan,hset,lrange,rpush,sadd,set,sscan,time,type,pttl,xadd,xclaim,xdel,xgroup,"
     "xinfo,xrange,xsetid,xtrim,zadd,zrange,xpending,pexpire,pexpireat,pexpiretime,persist,rename,"
     "renamenx,hpexpireat,hpexpiretime,function list,function load,function delete,script load,"
-    "config set,object freq,xack,xrevrange,";
+    "config get,config set,object freq,xack,xrevrange,";
 
 bool is_import_export_command(redis::Arguments words) {
   const std::string name = lower_case(words[0]);
@@ -1041,7 +1041,7 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
     const bool is_config = equals_ignore_case(words[0], "config");
     if (is_config) {
       words.erase(words.begin());
-      words[0] = "_set";
+      words[0] = equals_ignore_case(words[0], "get") ? "_get" : "_set";
     }
     std::string error;
     const redis::Command* const command = redis::find_command(words, error);
@@ -1062,7 +1062,8 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
     const bool targets_all_groups = uses.empty() && command->may_change_state();
     const Caller* const caller = write_options_.caller;
     const Caller::AccessScope scope{static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()};
-    if (targets_all_groups && caller != nullptr && !caller->is_allowed(rights::kAdmin, scope, "")) {
+    if ((targets_all_groups || is_config) && caller != nullptr &&
+        !caller->is_allowed(rights::kAdmin, scope, "")) {
       return verb::permission_error(*caller, is_config ? "config set" : command->name, "");
     }
     if (!is_config) {
@@ -1071,6 +1072,7 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
     std::vector<GroupId> groups;
     if (is_config) {
       groups = api_.raft_groups_of(keyspace_);
+      groups.resize(targets_all_groups ? groups.size() : 1);
     } else if (targets_all_groups) {
       groups = api_.groups_of(keyspace_, {});
     } else {

@@ -1002,7 +1002,8 @@ Answer RedisExecutor::run(const SweepDeleted& command, const ApplyContext&) {
   const std::map<KeyspaceId, PendingFlush>& flushes = keys_.keyspaces().flushes();
   while (!flushes.empty() && keys_.erase_flushed(flushes.begin()->first, keys_left)) {
   }
-  return AdminResult{max - keys_left / kFlushedKeysPerStep};
+  // Large values reach the work limit early, but fewer steps than `max` must mean that all is free.
+  return AdminResult{flushes.empty() ? max - keys_left / kFlushedKeysPerStep : max};
 }
 
 // ---- unacknowledged pops ------------------------------------------------------------------------

@@ -191,9 +191,9 @@ void LoginState::audit(std::string_view action, std::string_view outcome) const 
   }
 }
 
-void LoginState::report_deletion(std::string_view action, Instant started_at) const {
+void LoginState::report_deletion(const listener::Deletion& deletion) const {
   if (backend_.on_deletion) {
-    backend_.on_deletion(caller(), connection_.peer(), action, started_at);
+    backend_.on_deletion(caller(), connection_.peer(), deletion);
   }
 }
 

@@ -72,7 +72,7 @@ class LoginState {
   // Adds a line to the audit log.
   void audit(std::string_view action, std::string_view outcome) const;
   // Reports a flush or drop, for the events of the cluster.
-  void report_deletion(std::string_view action, Instant started_at) const;
+  void report_deletion(const listener::Deletion& deletion) const;
 
   // ---- the keyspace -----------------------------------------------------------------------------
   // Switches the connection to the named keyspace. Nothing changes if there is no such keyspace.

@@ -388,8 +388,9 @@ void Pipeline::record_script_calls(const kv::RedisBatchResult& result) {
   };
   for (const std::string_view name : result.destructive_commands) {
     audit(name, "requested");
-    login_.report_deletion(std::string(name) + " in " + login_.keyspace_name(),
-                           deadline_ - kLeaderTimeout);
+    login_.report_deletion({listener::Deletion::Kind::kKeys,
+                            std::string(name) + " in " + login_.keyspace_name(),
+                            login_.keyspace_name(), deadline_ - kLeaderTimeout});
   }
   for (const redis::ScriptCallCount& calls : result.script_calls) {
     if (calls.denied > 0) {

@@ -339,8 +339,10 @@ void start_exec(Client& client, Arguments arguments, ReplyTicket ticket) {
                    "requested");
     }
     if (redis::is_destructive(queued.entry->spec->flags)) {
-      client.login().report_deletion(queued.entry->name + " in " + client.login().keyspace_name(),
-                                     client.context().clock.now());
+      const std::string keyspace = client.login().keyspace_name();
+      client.login().report_deletion({listener::Deletion::Kind::kKeys,
+                                      queued.entry->name + " in " + keyspace, keyspace,
+                                      client.context().clock.now()});
     }
     client.context().monitors.feed(client, *queued.entry, exec->contents->arguments_of(queued));
     if (!queued.runs_in_state_machine) {

@@ -454,20 +454,23 @@ void finish_flush(const ReplyTarget& target, const Status& status) {
   target.finish([](ReplyWriter& reply) { reply.ok(); });
 }
 
-// Deletes the keys of a database in batches. Keys that are added meanwhile may be deleted, too. The
-// caller's rights are checked only for the first batch; for the others, `caller` is null.
-void flush_in_batches(const ReplyTarget& target, redis::DbIndex db, const Caller* caller,
+bool should_retry(const ReplyTarget& target, const Status& status) {
+  return status.reason() == Reason::kOverloaded && !target.connection->is_closed();
+}
+
+// Deletes the keys of a database in batches. Keys that are added meanwhile may be deleted, too.
+void flush_in_batches(const ReplyTarget& target, redis::DbIndex db,
                       const std::function<void(const Status&)>& done) {
   Client& client = target.client();
   client.context().kv.delete_range(
       {.keyspace = kv::keyspace_of(client.keyspace(), db), .is_flush = true},
-      {.session = state::kOwnSession, .caller = caller},
+      {.session = state::kOwnSession},
       [target, db, done](const Result<kv::DeleteResult>& result, const state::AnswerOrigin&) {
-        if (result.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
+        if (should_retry(target, result.status())) {
           target.client().context().run_after(kFlushRetryPause,
-                                              [=] { flush_in_batches(target, db, nullptr, done); });
+                                              [=] { flush_in_batches(target, db, done); });
         } else if (result.ok() && result->more) {
-          flush_in_batches(target, db, nullptr, done);
+          flush_in_batches(target, db, done);
         } else {
           done(result.status());
         }
@@ -475,26 +478,55 @@ void flush_in_batches(const ReplyTarget& target, redis::DbIndex db, const Caller
 }
 
 // The databases are flushed concurrently, so they share log entries.
-void flush_sync(const ReplyTarget& target, const kv::Flush& command, const Caller* caller) {
+void flush_in_steps(const ReplyTarget& target, const kv::Flush& command) {
   WhenAll<Status> all;
   for (redis::DbIndex db = 0; db < redis::kDatabaseCount; ++db) {
     if (command.include_all_databases || db == kv::db_of(command.keyspace)) {
-      flush_in_batches(target, db, caller, all.add(keep_first_error));
+      flush_in_batches(target, db, all.add(keep_first_error));
     }
   }
   all.then([target](Status& status) { finish_flush(target, status); });
 }
 
-// Deletes the keys of each group at once. A database with an index must be flushed in steps.
-void flush_async(const ReplyTarget& target, const kv::Flush& command, const Caller* caller) {
+// Frees the memory of a group's deleted keys. After an error, the leader does that by itself.
+void sweep_group(const ReplyTarget& target, GroupId group,
+                 const std::function<void(const Status&)>& done) {
+  constexpr kv::SweepDeleted kSweep{.limit = limits::kExpireItemsMax};
+  target.client().context().kv.send_internal_command(
+      group, kSweep, {}, [=](const Result<kv::AdminResult>& swept, const state::AnswerOrigin&) {
+        if (should_retry(target, swept.status())) {
+          target.client().context().run_after(kFlushRetryPause,
+                                              [=] { sweep_group(target, group, done); });
+        } else if (swept.ok() && swept->steps == kSweep.limit && !target.connection->is_closed()) {
+          sweep_group(target, group, done);
+        } else {
+          done(Status::success());
+        }
+      });
+}
+
+void finish_flush_after_sweep(const ReplyTarget& target, kv::KeyspaceId keyspace) {
+  WhenAll<Status> all;
+  for (const GroupId group : target.client().context().kv.groups_of(keyspace, {})) {
+    sweep_group(target, group, all.add(keep_first_error));
+  }
+  all.then([target](Status& status) { finish_flush(target, status); });
+}
+
+// Deletes the keys of each group at once. A database with an index must be flushed in steps. The
+// caller's rights are checked only for the first attempt; for the others, `caller` is null.
+void flush_keys(const ReplyTarget& target, const kv::Flush& command, bool is_async,
+                const Caller* caller) {
   target.client().context().kv.flush(
       command, {.session = state::kOwnSession, .caller = caller},
-      [target, command](const Result<kv::DeleteResult>& result, const state::AnswerOrigin&) {
-        if (result.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
+      [=](const Result<kv::DeleteResult>& result, const state::AnswerOrigin&) {
+        if (should_retry(target, result.status())) {
           target.client().context().run_after(
-              kFlushRetryPause, [target, command] { flush_async(target, command, nullptr); });
+              kFlushRetryPause, [=] { flush_keys(target, command, is_async, nullptr); });
         } else if (result.ok() && result->more) {
-          flush_sync(target, command, nullptr);
+          flush_in_steps(target, command);
+        } else if (result.ok() && result->count > 0 && !is_async) {
+          finish_flush_after_sweep(target, command.keyspace);
         } else {
           finish_flush(target, result.status());
         }
@@ -511,15 +543,13 @@ void start_flush(Client& client, Arguments arguments, ReplyTicket ticket) {
     return target.fail(kSyntaxError);
   }
   if (const LoginState& login = client.login(); login.has_rights(rights::kWrite, "")) {
-    login.report_deletion(kAllDatabases ? "flushall in " + login.keyspace_name()
-                                        : "flushdb in " + login.database_name(),
-                          client.context().clock.now());
+    using enum listener::Deletion::Kind;
+    const std::string name = kAllDatabases ? login.keyspace_name() : login.database_name();
+    login.report_deletion({kAllDatabases ? kFlushAll : kFlushDb,
+                           (kAllDatabases ? "flushall in " : "flushdb in ") + name, name,
+                           client.context().clock.now()});
   }
-  const kv::Flush command{client.database(), kAllDatabases};
-  if (is_async) {
-    return flush_async(target, command, client.caller());
-  }
-  flush_sync(target, command, client.caller());
+  flush_keys(target, {client.database(), kAllDatabases}, is_async, client.caller());
 }
 
 constexpr CommandSpec kScanCommands[] = {

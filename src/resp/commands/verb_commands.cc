@@ -98,8 +98,8 @@ void audit_verb(Client& client, const VerbCommand& command, Arguments arguments)
   client.audit(command.name + " " + std::string(object), "requested");
   if (const std::string_view name = command.verb->verb.name;
       name == "drop" || name == "purge" || name == "delete_range") {
-    client.login().report_deletion(command.name + " " + percent_encode(object),
-                                   client.connection().last_active_at());
+    client.login().report_deletion({.action = command.name + " " + percent_encode(object),
+                                    .started_at = client.connection().last_active_at()});
   }
 }
 

@@ -181,6 +181,22 @@ Status get_revision(Backups& backups, const Request& request, const Responder& r
   return Status::success();
 }
 
+Status check_empty(Backups& backups, const Request& request, const Responder& responder) {
+  http::FirstErrorCollector errors;
+  const Backups::ReadRequest read{.kind = ReadKind::kCheckEmpty,
+                                  .group = errors(group_parameter(backups, request)),
+                                  .through = Index(errors(number_parameter(request, "through")))};
+  RETURN_IF_ERROR(errors.status());
+  backups.read(read, NodeId(), [responder](Result<std::string> bytes) {
+    if (!bytes.ok()) {
+      return responder.fail(bytes.status());
+    }
+    http::send_object(
+        responder, [&](http::JsonWriter& json) { json.field("empty", Reader(*bytes).boolean()); });
+  });
+  return Status::success();
+}
+
 template <StepKind kKind>
 Status restore_step(Backups& backups, const Request& request, const Responder& responder) {
   http::FirstErrorCollector errors;
@@ -243,6 +259,10 @@ constexpr http::ParameterDoc kLogParameters[] = {
 constexpr http::ParameterDoc kArchiveParameters[] = {
     {"archive", ParameterLocation::kPath, "string", "The name of the archive."}};
 constexpr http::ParameterDoc kRevisionParameters[] = {kGroupParameter};
+constexpr http::ParameterDoc kCheckParameters[] = {
+    kGroupParameter,
+    {"through", ParameterLocation::kQuery, "integer",
+     "The index of a log entry that the replica must have applied. Default: 0."}};
 constexpr http::ParameterDoc kStepParameters[] = {kRestoreParameter, kGroupParameter};
 constexpr http::ParameterDoc kBeginParameters[] = {
     kRestoreParameter,
@@ -323,6 +343,10 @@ constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
                   "must have a higher revision.",
                   kRevisionParameters, R"({"revision":12})"),
      get_revision},
+    {backup_route(Method::kGet, "/cluster/restore/check",
+                  "Tell whether a group is empty, without disturbing a restore in progress.",
+                  kCheckParameters, R"({"empty":true})"),
+     check_empty},
     {backup_route(Method::kPost, "/cluster/restore/begin",
                   "Prepare a group to receive an image (its serialized state from a backup). Fails "
                   "with already_exists if the group is not empty.",

@@ -105,6 +105,22 @@ std::optional<node::CommandId> halted_command(node::Group& group) {
   return suspect.index == first.index ? suspect : first;
 }
 
+// Tells whether the group would accept the image of a backup (GroupMachine::apply_restore()).
+Result<std::string> read_emptiness(const Backups::ReadRequest& read, node::Group& group) {
+  if (!group.state().is_usable() || group.state().has_paused_command() ||
+      group.applied() < read.through) {
+    return Status(Code::kUnavailable, "the replica of " + group_name(read.group) + " is not ready");
+  }
+  bool is_empty = true;
+  for (uint8_t number = 1; number < state::kServicesMax; ++number) {
+    const auto* const machine = group.machine().service(static_cast<state::ServiceId>(number));
+    is_empty = is_empty && (machine == nullptr || !machine->is_in_use());
+  }
+  std::string bytes;
+  Writer(bytes).u8(is_empty ? 1 : 0);
+  return bytes;
+}
+
 // A backup must not end earlier than necessary, because the commands that it leaves out may have
 // been acknowledged. Fails if the replica on `node` gets further than `cutoff`, or may yet do so.
 Status check_cannot_pass_cutoff(const node::CommandId& cutoff, node::Group& group, NodeId node) {
@@ -362,7 +378,7 @@ std::string Backups::handle_peer_request(std::string_view request) {
   read.cutoff = node::CommandId::parse(cutoff);
   const bool needs_cutoff = !cutoff.empty() || read.kind == ReadRequest::Kind::kCheckCutoff;
   Result<std::string> result = Status(Code::kCorrupted, "cannot decode a request for a backup");
-  if (reader.ok() && read.kind <= ReadRequest::Kind::kCheckCutoff &&
+  if (reader.ok() && read.kind <= ReadRequest::Kind::kCheckEmpty &&
       read.cutoff.has_value() == needs_cutoff) {
     result = read_local(read);
   }
@@ -398,6 +414,9 @@ Result<std::string> Backups::read_local(const ReadRequest& read) {
     }
     if (read.kind == ReadRequest::Kind::kOpen) {
       return open_snapshot(read, *group);
+    }
+    if (read.kind == ReadRequest::Kind::kCheckEmpty) {
+      return read_emptiness(read, *group);
     }
     return read_log(read, *group);
   }
@@ -761,6 +780,16 @@ void Backups::collect_metrics(Metrics& metrics) const {
                {{"archive", name}})
         .set(archive.gap_at.millis() / 1'000);
   }
+}
+
+// Reads the catalogue, because archives_ may not have a new archive yet.
+bool Backups::has_archive() const {
+  const meta::State* const catalogue = deps_.node.meta_state();
+  return catalogue != nullptr &&
+         std::ranges::any_of(catalogue->objects(state::ServiceId::kNode), [](const auto& object) {
+           return object.name.starts_with(kArchivePrefix) &&
+                  object.name.substr(kArchivePrefix.size()) != kMissingArchive;
+         });
 }
 
 void Backups::add_warnings(std::vector<std::string>& warnings) const {

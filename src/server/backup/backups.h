@@ -65,6 +65,7 @@ class Backups {
       kLog,          // returns a page with entries after `from`, up to `through`
       kClose,        // closes all snapshots of the backup on the node
       kCheckCutoff,  // fails if the replica can apply the log beyond `cutoff`
+      kCheckEmpty,   // returns is_empty u8, once the replica has applied the log up to `through`
     };
     Kind kind = Kind::kOpen;
     GroupId group = {};
@@ -86,6 +87,8 @@ class Backups {
   // A restore stores an archive with this name if its source had an archive. The first real archive
   // replaces it, and `quorate backup forget` removes it like any other.
   static constexpr std::string_view kMissingArchive = "missing";
+  // A restore expects the clocks of two nodes to differ by no more than this.
+  static constexpr int64_t kClockSkewMillisMax = 1'000;
 
   // The objects in `deps` must outlive this one.
   explicit Backups(const Dependencies& deps) : deps_(deps), meta_(deps.node) {}
@@ -122,6 +125,7 @@ class Backups {
 
   void collect_metrics(Metrics& metrics) const;
   void add_warnings(std::vector<std::string>& warnings) const;
+  [[nodiscard]] bool has_archive() const;
   [[nodiscard]] const node::Node& node() const { return deps_.node; }
   // The identity of the cluster, or zero while it is unknown.
   [[nodiscard]] uint64_t cluster_id() const;
