@@ -197,7 +197,8 @@ def test_only_the_changes_of_a_stream_are_copied_again(ours, tmp_path, direction
     ["XTRIM s MAXLEN 0", "XSETID s 0-0 ENTRIESADDED 0", *entries("s", 200, "other")],
     ["XADD s 300-1 f a", "XGROUP CREATE s g 200-1", "XREADGROUP GROUP g c STREAMS s >",
      "XDEL s 300-1"],
-    ["XDEL s 199-1 200-1", "XSETID s 200-1 MAXDELETEDID 0-1", "XSETID s 198-1 ENTRIESADDED 198",
+    [f"PEXPIREAT s {FAR}", "XGROUP CREATE s g 0",
+     "XDEL s 199-1 200-1", "XSETID s 200-1 MAXDELETEDID 0-1", "XSETID s 198-1 ENTRIESADDED 198",
      "XADD s 199-1 f other", "XADD s 200-1 f a"]],
     ids=["deleted", "renamed", "emptied", "pending", "rewound"])
 def test_a_stream_is_copied_whole_if_its_changes_do_not_suffice(ours, tmp_path, direction,
@@ -209,6 +210,7 @@ def test_a_stream_is_copied_whole_if_its_changes_do_not_suffice(ours, tmp_path, 
             send(source, "MULTI", *commands, "EXEC")
             finish(process)
         assert_same(everything(target), everything(source))
+        assert (send(source, "PEXPIRETIME s") == [FAR]) == (str(FAR) in commands[0])
 
 
 @DIRECTIONS

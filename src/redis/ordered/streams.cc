@@ -393,6 +393,20 @@ void xackdel(Call& call) {
   delete_entries(call, stream, read_deletion_arguments(call, 3), &group);
 }
 
+// After a lower last ID, XADD can give other contents to old IDs. So the stream starts again at
+// version 1, and a client that follows its changes knows that it must read all entries again.
+void store_as_new_key(Call& call, DbKey db_key) {
+  constexpr FormatLevel kLevel{5};
+  if (call.context.level < kLevel.number()) {
+    return;
+  }
+  KeyEntry key = call.find(db_key, true);
+  const std::string header(key.value);  // the removal invalidates the view
+  key.value = header;
+  call.store().remove(db_key, /*keeps_rows=*/true);
+  call.require_ok(call.store().put(db_key, key));  // Call::put() would send a notification
+}
+
 void xsetid(Call& call) {
   const EntryId id = parse_id(call[2]);
   std::optional<uint64_t> entries_added;
@@ -418,11 +432,8 @@ void xsetid(Call& call) {
   Call::require(
       entries_added.value_or(stream.count) >= stream.count,
       "ERR The entries_added specified in XSETID is smaller than the target stream length");
-  // A lower ID lets XADD give other contents to old IDs. So the stream becomes a new key, as after
-  // a RENAME, and a client that follows its changes knows that it must read all entries again.
-  constexpr FormatLevel kRecreationLevel{5};
-  if (id < stream.last_id && stream.count > 0 && call.context.level >= kRecreationLevel.number()) {
-    call.store().remove(call.db_key(stream.key()), /*keeps_rows=*/true);
+  if (id < stream.last_id && stream.count > 0) {
+    store_as_new_key(call, call.db_key(stream.key()));
   }
   stream.last_id = id;
   stream.entries_added = entries_added.value_or(stream.entries_added);
