@@ -124,7 +124,7 @@ struct DeleteRange {
   bool operator==(const DeleteRange&) const = default;
 };
 
-// Deletes all keys of a keyspace in one group at once, for FLUSHALL ASYNC and FLUSHDB ASYNC.
+// Deletes all keys of a keyspace in one group at once, for FLUSHALL and FLUSHDB.
 // SweepDeleted frees their memory afterwards. If one of the databases has an index, nothing is
 // deleted, and the answer has `more` set; DeleteRange must then be used instead.
 struct Flush {
