@@ -4,6 +4,7 @@ import collections
 import datetime
 import json
 import os
+import re
 import subprocess
 import threading
 import time
@@ -163,7 +164,9 @@ def test_large_state_is_stored_in_s3(tmp_path, directory, keep):
 def test_checkpoints_are_stored_in_minio_with_temporary_credentials(tmp_path, directory,
                                                                     monkeypatch):
     def stored():
-        return set((minio.folder / "states").rglob("xl.meta"))
+        listing = minio.request("GET", "/states")
+        assert listing.is_success
+        return set(re.findall("<Key>(.*?)<", listing.text))
 
     with Minio(directory) as minio, Cluster(f"{directory}/cluster", count=1) as cluster:
         assert minio.request("PUT", "/states").is_success
