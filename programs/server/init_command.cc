@@ -46,7 +46,7 @@ is valid for all of them.
                     to the first one, which may be HOST:PORT. Default port: 7001
   --add             prepare one more machine for the cluster in DIR. It gets the
                     --hosts and the settings in the folder of the newest node
-  --replace N       that machine replaces node N, gets its settings and its zone,
+  --replace N       that machine replaces node N, gets its settings and zone,
                     and may have its name
   --node N          the number of that node. Default: the next free one in DIR
 
