@@ -496,6 +496,20 @@ Result<TaskPayload> parse_task_payload(std::string_view text) {
   return payload;
 }
 
+std::string keep_public_fields(std::string_view text) {
+  const Result<json::object> object = client::parse_user_object(text);
+  if (!object.ok()) {
+    return std::string(text);
+  }
+  json::object kept;
+  for (const char* const name : {"command", "input", "input_base64", "folder", "environment"}) {
+    if (const json::value* const value = object->if_contains(name)) {
+      kept[name] = *value;
+    }
+  }
+  return json::serialize(kept);
+}
+
 std::string to_json(const RunPayload& run_payload) {
   json::object object;
   put(object, "folder", run_payload.folder);

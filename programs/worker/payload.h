@@ -77,6 +77,8 @@ struct RunPayload {
 
 [[nodiscard]] std::string to_json(const TaskPayload& payload);
 [[nodiscard]] Result<TaskPayload> parse_task_payload(std::string_view text);
+// Removes all but the public fields from a payload. Returns invalid JSON unchanged.
+[[nodiscard]] std::string keep_public_fields(std::string_view text);
 [[nodiscard]] std::string to_json(const RunPayload& run_payload);
 [[nodiscard]] Result<RunPayload> parse_run_payload(std::string_view text);
 

@@ -6,6 +6,7 @@
 
 #include "base/parse.h"
 #include "base/text.h"
+#include "programs/worker/payload.h"
 #include "programs/worker/result_text.h"
 #include "service/task/verbs.h"
 
@@ -103,14 +104,27 @@ verbs::Submit::Task to_api_task(const NewTask& task) {
   return api_task;
 }
 
+// True if the tasks of the run come from the routes of the test coordinator. Their payload is the
+// whole request, with any fields. A run of `quorate exec` or `quorate test` has shared data.
+bool has_coordinator_tasks(const verbs::LeaseResult::Run& run) {
+  const std::string_view name = run.name.substr(0, run.name.find(verbs::kRetryInfix));
+  return run.shared_data.empty() &&
+         (name == verbs::kRollingRun || name.starts_with(verbs::kClosedRunPrefix));
+}
+
 Result<LeasedTasks> leases_of(const Result<client::DecodedResponse<verbs::LeaseResult>>& response) {
   RETURN_IF_ERROR(response);
   LeasedTasks leased = {
       .leases = {}, .run_payloads = {}, .cursor = response->last_lease_sequence.value()};
   for (const verbs::LeasedTask& lease : response->tasks) {
-    leased.leases.push_back({text_of(lease.attempt), std::string(lease.name),
-                             std::string(lease.payload), lease.tries, lease.time_limit,
-                             lease.has_locks});
+    const auto run =
+        std::ranges::find(response->runs, lease.attempt.run, &verbs::LeaseResult::Run::run);
+    std::string payload(lease.payload);
+    if (run != response->runs.end() && has_coordinator_tasks(*run)) {
+      payload = keep_public_fields(payload);
+    }
+    leased.leases.push_back({text_of(lease.attempt), std::string(lease.name), std::move(payload),
+                             lease.tries, lease.time_limit, lease.has_locks});
   }
   for (const verbs::LeaseResult::Run& run : response->runs) {
     leased.run_payloads[std::to_string(run.run.value())] = run.shared_data;

@@ -151,6 +151,7 @@ void add_labels(const cli::Arguments& arguments, WorkerOffer& offer) {
   utsname system = {};
   offer.labels = split_comma_list(arguments.value("--labels").value_or(""));
   offer.labels.push_back(offer.name);
+  offer.labels.emplace_back(verbs::kCommandWorkerLabel);
   if (uname(&system) == 0) {
     offer.labels.emplace_back("linux");
     offer.labels.emplace_back(system.machine);

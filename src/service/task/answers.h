@@ -397,6 +397,9 @@ struct AttemptView {
   bool operator==(const AttemptView&) const = default;
 };
 
+// The time at which a task was created or has ended. It is recorded from format level 5 on.
+inline constexpr Rule kTaskTime = {.since = 1, .internal = true};
+
 struct TaskView {
   static constexpr Rule kSequence = {
       .text = "Increasing sequence number of the task's last change; the cursor for `events`."};
@@ -421,6 +424,8 @@ struct TaskView {
   std::string_view payload = {};  // only if the query asks for payloads
   OwnedText wait_reason = {};
   Stamp retry_at = {};  // the end of the backoff before the next attempt
+  Stamp created_at = {};
+  Stamp ended_at = {};
   static void fields(auto& self, auto& io) {
     io("task", self.task);
     io("name", self.name);
@@ -437,11 +442,14 @@ struct TaskView {
     io("payload", self.payload, kOmitIfDefault);
     io("why", self.wait_reason, kWaitReason);
     io("retry_at", self.retry_at, kRetryAt);
+    io("created_at", self.created_at, kTaskTime);
+    io("ended_at", self.ended_at, kTaskTime);
   }
   bool operator==(const TaskView&) const = default;
 };
 
 struct TaskPage {
+  static constexpr Verb kInternal = {.name = "task_page", .text = {}, .version = 1};
   static constexpr Rule kNext = {.text =
                                      "If `more` is true, pass this position as `after` to get the "
                                      "next page, even if this page is empty.",
@@ -459,6 +467,7 @@ struct TaskPage {
 
 // Tasks in the order in which they last changed.
 struct EventPage {
+  static constexpr Verb kInternal = {.name = "event_page", .text = {}, .version = 1};
   std::vector<TaskView> tasks = {};
   bool ended = false;  // the run has ended, and no more events will follow
   static void fields(auto& self, auto& io) {

@@ -92,6 +92,41 @@ TEST_F(TaskLimitsTest, a_lease_sets_has_locks_only_from_format_level_4_on) {
   }
 }
 
+TEST_F(TaskLimitsTest, the_times_of_creation_and_end_are_recorded_only_from_format_level_5_on) {
+  ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
+  for (const int level : {4, 5}) {
+    context.level = static_cast<uint8_t>(level);
+    const std::string run = std::to_string(level);
+    const Stamp created_at = context.at;
+    ASSERT_TRUE(apply(Submit{.run = run, .tasks = {{.name = "passes"}, {.name = "waits"}}}).ok());
+    context.at = context.at + Duration::seconds(1);
+    const AttemptId attempt = apply(LeaseTasks{.worker = "w"})->tasks.at(0).attempt;
+    EXPECT_EQ(ask(ListResults{.run = run}).tasks.at(0).ended_at, Stamp());
+    ASSERT_TRUE(apply(Report{.results = {{.attempt = attempt, .verdict = Verdict::kPassed}}}).ok());
+    ASSERT_TRUE(apply(Cancel{.run = run}).ok());
+    for (const TaskView& task : ask(ListResults{.run = run}).tasks) {
+      EXPECT_EQ(task.created_at, level == 5 ? created_at : Stamp());
+      EXPECT_EQ(task.ended_at, level == 5 ? context.at : Stamp());
+    }
+  }
+}
+
+TEST_F(TaskLimitsTest, a_task_for_a_custom_worker_needs_level_5_and_avoids_command_workers) {
+  const Submit submit = {
+      .run = "r", .tasks = {{.name = "custom", .needs_custom_worker = true}, {.name = "any"}}};
+  std::string bytes;
+  EXPECT_EQ(write_verb<Command>(submit, bytes), 5);
+  ASSERT_TRUE(apply(submit).ok());
+  ASSERT_TRUE(apply(Register{.worker = "shell", .cpu = 2, .labels = {kCommandWorkerLabel}}).ok());
+  const LeaseResult leased = *apply(LeaseTasks{.worker = "shell"});
+  ASSERT_EQ(leased.tasks.size(), 1u);
+  EXPECT_EQ(leased.tasks[0].name, "any");
+  EXPECT_EQ(ask(ListResults{.run = "r"}).tasks.at(0).wait_reason.text,
+            "the task has no command, and all workers can only run commands");
+  ASSERT_TRUE(apply(Register{.worker = "own"}).ok());
+  EXPECT_EQ(apply(LeaseTasks{.worker = "own"})->tasks.at(0).name, "custom");
+}
+
 // ---- runs ---------------------------------------------------------------------------------------
 
 TEST_F(TaskLimitsTest, at_the_limit_of_runs_the_one_that_ended_first_is_dropped) {

@@ -48,6 +48,11 @@ struct AttemptId {
 // it.
 inline constexpr std::string_view kRollingRun = "tasks";
 inline constexpr std::string_view kClosedRunPrefix = "tasks-closed-";
+// A retry of tasks is a new run, whose name is that of their run, this text and a number.
+inline constexpr std::string_view kRetryInfix = "-retry-";
+
+// The label of a worker that can only run commands, as `quorate worker` does.
+inline constexpr std::string_view kCommandWorkerLabel = "quorate-worker";
 
 enum class RunState : uint8_t {
   kOpen = 0,    // more tasks may be submitted

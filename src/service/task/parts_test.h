@@ -29,7 +29,7 @@ class TaskComponentTest : public ::testing::Test {
   }
   TaskNumber add(task::Run& to, const Submit::Task& task = {}) {
     const TaskNumber number(static_cast<uint32_t>(to.record->tasks + 1));
-    tasks.add(to, number, task);
+    tasks.add(to, number, task, context);
     return number;
   }
   AttemptId lease(task::Run& of, TaskNumber task, Worker& to) {

@@ -266,6 +266,7 @@ struct TaskStatus {
   Stamp deadline = {};
   AttemptRecord last_attempt = {};
   bool has_locks = false;  // for LeasedTask; set by a lease from format level 4 on
+  Stamp ended_at = {};
   static void fields(auto& self, auto& io) {
     io("state", self.state);
     io("flaky", self.flaky);
@@ -276,6 +277,7 @@ struct TaskStatus {
     io("until", self.deadline);
     io("last", self.last_attempt);
     io("has_locks", self.has_locks, kHasLocks);
+    io("ended_at", self.ended_at, kTaskTime);
   }
   bool operator==(const TaskStatus&) const = default;
 };

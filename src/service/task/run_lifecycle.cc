@@ -17,7 +17,8 @@ void assign_if_set(const std::optional<T>& from, T& to) {
 
 bool has_same_requirements(const Submit::Task& a, const Submit::Task& b) {
   return a.family == b.family && a.cpu == b.cpu && a.memory == b.memory && a.slots == b.slots &&
-         a.locks == b.locks && a.labels == b.labels && a.is_exclusive == b.is_exclusive;
+         a.locks == b.locks && a.labels == b.labels && a.is_exclusive == b.is_exclusive &&
+         a.needs_custom_worker == b.needs_custom_worker;
 }
 
 // Returns the number of tasks that depend on this task, including cancelled ones.
@@ -180,7 +181,8 @@ Answer RunLifecycle::add_tasks(const Submit& command, const ApplyContext& contex
     }
   }
   for (size_t at = duplicate_count; at < command.tasks.size(); ++at) {
-    tasks_.add(run, TaskNumber(static_cast<uint32_t>(first_position + at)), command.tasks[at]);
+    tasks_.add(run, TaskNumber(static_cast<uint32_t>(first_position + at)), command.tasks[at],
+               context);
   }
   if (command.seals_run && run.record->state == RunState::kOpen) {
     run.record->state = RunState::kSealed;
@@ -310,8 +312,9 @@ Answer RunLifecycle::run(const Rerun& command, const ApplyContext& context) {
     return no_such_run();
   }
   const bool is_reserved = command.run.starts_with(kClosedRunPrefix);
-  const std::string name = std::string(is_reserved ? kRollingRun : command.run) + "-retry-" +
-                           std::to_string(scheduler_.totals().last_run.next().value());
+  const std::string name =
+      std::string(is_reserved ? kRollingRun : command.run).append(kRetryInfix) +
+      std::to_string(scheduler_.totals().last_run.next().value());
   if (name.size() > limits::kNameBytesMax) {
     return Status(Code::kTooLarge,
                   "the name of the run is too long to derive the name of a retry from it");

@@ -39,6 +39,8 @@ inline constexpr Rule kPool = {.min = 1,
 inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksPerRunMax};
 // The format level that has added the priority of a task, and cancelling a task by its name.
 inline constexpr uint8_t kTaskPriorityLevel = 3;
+// The format level that has added Submit::Task::needs_custom_worker.
+inline constexpr uint8_t kCustomWorkerLevel = 5;
 
 // Changes to the settings of a run. An unset field keeps the current setting or, for a new
 // run, selects the default.
@@ -115,8 +117,8 @@ struct Submit {
       .http = "POST /v1/runs/{run...}/tasks",
       .reply_field = "added",
       .cli_text = "{added} added",
-      .version = 1,
-      .levels = {0, kTaskPriorityLevel},
+      .version = 2,
+      .levels = {0, kTaskPriorityLevel, kCustomWorkerLevel},
       .may_grow = true,
       .hooks = {.error = true}};
 
@@ -184,6 +186,8 @@ struct Submit {
         .text = "Within the run, tasks with a larger number start first (default: 0).",
         .example = "0",
         .since = 1};
+    static constexpr Rule kCustomWorker = {.since = 2, .internal = true};
+    static constexpr Rule kCreatedAt = {.since = 2, .is_local = true, .internal = true};
 
     std::string_view name = {};
     std::string_view payload = {};
@@ -201,6 +205,10 @@ struct Submit {
     std::optional<uint64_t> retries = {};
     std::string_view arguments = {};
     uint64_t priority = 0;
+    // The payload is no command, so a worker with kCommandWorkerLabel must not get the task.
+    bool needs_custom_worker = false;
+    // Only the stored record has this field. The machine sets it from format level 5 on.
+    Stamp created_at = {};
     static void fields(auto& self, auto& io) {
       io("name", self.name, kName);
       io("payload", self.payload, kPayload);
@@ -218,6 +226,8 @@ struct Submit {
       io("retries", self.retries, kTaskRetries);
       io("arguments", self.arguments, kArguments);
       io("priority", self.priority, kTaskPriority);
+      io("custom_worker", self.needs_custom_worker, kCustomWorker);
+      io("created_at", self.created_at, kCreatedAt);
     }
     bool operator==(const Task&) const = default;
   };

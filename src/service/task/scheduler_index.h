@@ -40,6 +40,7 @@ struct Requirements {
   std::vector<std::string_view> locks = {};
   std::vector<std::string_view> labels = {};
   bool is_exclusive = false;
+  bool needs_custom_worker = false;
   static void fields(auto& self, auto& io) {
     io("family", self.family);
     io("cpu", self.cpu);
@@ -48,12 +49,13 @@ struct Requirements {
     io("locks", self.locks);
     io("labels", self.labels);
     io("alone", self.is_exclusive);
+    io("custom_worker", self.needs_custom_worker, Submit::Task::kCustomWorker);
   }
 };
 
 [[nodiscard]] inline std::string requirements_key(const Submit::Task& task) {
   return encode_record(Requirements{task.family, task.cpu, task.memory, task.slots, task.locks,
-                                    task.labels, task.is_exclusive});
+                                    task.labels, task.is_exclusive, task.needs_custom_worker});
 }
 
 // A task as read from the table. Its views are valid until the table changes.

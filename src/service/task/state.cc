@@ -349,7 +349,9 @@ TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& ta
       .started_at = last.started_at,
       .result = result_of({run.number, task.number, last.token}, last, with_details),
       .arguments = task.spec.arguments,
-      .retry_at = task_status.state == TaskState::kDelayed ? task_status.deadline : Stamp()};
+      .retry_at = task_status.state == TaskState::kDelayed ? task_status.deadline : Stamp(),
+      .created_at = task.spec.created_at,
+      .ended_at = task_status.ended_at};
   if (const Worker* const worker = scheduler.find_worker(run.pool->name, last.worker)) {
     view.address = worker->record->address;
   }

@@ -23,6 +23,12 @@ constexpr Duration kBackoffMax = Duration::seconds(3'600);
 constexpr size_t kDependenciesPerStep = 50;
 // Nodes below this format level cannot decode a lease that says that its task holds locks.
 constexpr uint8_t kHasLocksLevel = 4;
+// Nodes below this format level cannot decode the times of a task's creation and end.
+constexpr uint8_t kTaskTimesLevel = 5;
+
+Stamp time_to_record(const ApplyContext& context) {
+  return context.level >= kTaskTimesLevel ? context.at : Stamp();
+}
 
 Duration estimated_duration(const Submit::Task& task) {
   return task.expected_duration == Duration() ? kDefaultTaskDuration : task.expected_duration;
@@ -225,8 +231,10 @@ void TaskLifecycle::set_status(Run& run, const Task& task, const TaskStatus& nex
   table_.put(task_key(run.number, task.number, TaskRecordKind::kStatus), encode_record(next));
 }
 
-void TaskLifecycle::add(Run& run, TaskNumber number, const Submit::Task& spec) {
+void TaskLifecycle::add(Run& run, TaskNumber number, const Submit::Task& spec,
+                        const ApplyContext& context) {
   Task task = {.number = number, .spec = spec};
+  task.spec.created_at = time_to_record(context);
   const std::string_view suite = run.record->settings.suite;
   if (spec.expected_duration == Duration() && !suite.empty()) {
     // Copy the duration estimate from the suite's history into the task. Waiting tasks are sorted
@@ -335,6 +343,7 @@ ResultDisposition TaskLifecycle::record_result(Run& run, const Task& task,
     return ResultDisposition::kWillRetry;
   }
   next.state = TaskState::kEnded;
+  next.ended_at = time_to_record(context);
   next.flaky = is_success(result.verdict) && next.failures > 0;
   const bool has_run =
       has_failed || (is_success(result.verdict) && result.verdict != Verdict::kSkipped);
@@ -393,6 +402,7 @@ uint64_t TaskLifecycle::abort_task(Run& run, TaskNumber number, Verdict verdict,
   const size_t dependency_count = task.spec.after.size() + task.spec.after_success.size();
   TaskStatus next = task.task_status;
   next.state = TaskState::kEnded;
+  next.ended_at = time_to_record(context);
   next.change_sequence = run.next_sequence(context);
   next.deadline = {};
   if (!was_running) {

@@ -34,7 +34,7 @@ class TaskLifecycle {
       : table_(table), timers_(timers), scheduler_(scheduler), suites_(suites) {}
 
   // REQUIRES: `number` is the next position in the run.
-  void add(Run& run, TaskNumber number, const Submit::Task& spec);
+  void add(Run& run, TaskNumber number, const Submit::Task& spec, const ApplyContext& context);
   // Erases all records of a task that has ended.
   void erase(Run& run, TaskNumber number);
   // REQUIRES: the task is waiting, and the worker has the resources for it.

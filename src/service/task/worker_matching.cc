@@ -13,6 +13,7 @@ namespace {
 // the worker has passed more checks.
 enum class MismatchReason : uint8_t {
   kNoWorker,
+  kOnlyRunsCommands,
   kMissingLabels,
   kTooSmall,
   kRefusedRun,
@@ -29,6 +30,10 @@ bool has_label(const Worker& worker, std::string_view label) {
 bool has_labels(const Worker& worker, const Requirements& requirements) {
   return std::all_of(requirements.labels.begin(), requirements.labels.end(),
                      [&worker](std::string_view label) { return has_label(worker, label); });
+}
+
+bool understands_payload(const Worker& worker, const Requirements& requirements) {
+  return !requirements.needs_custom_worker || !has_label(worker, kCommandWorkerLabel);
 }
 
 uint64_t resource_count(const std::vector<ResourceAmount>& resources, std::string_view name) {
@@ -67,6 +72,9 @@ auto find_held_lock(const Pool& pool, const Requirements& requirements) {
 
 MismatchReason mismatch_reason(const Run& run, const Worker& worker,
                                const Requirements& requirements) {
+  if (!understands_payload(worker, requirements)) {
+    return MismatchReason::kOnlyRunsCommands;
+  }
   if (!has_labels(worker, requirements)) {
     return MismatchReason::kMissingLabels;
   }
@@ -147,7 +155,8 @@ WaitReason wait_reason_of(std::string explanation, bool is_stuck) {
 }  // namespace
 
 bool fits_when_idle(const Worker& worker, const Requirements& requirements) {
-  return is_large_enough(*worker.record, requirements) && has_labels(worker, requirements);
+  return is_large_enough(*worker.record, requirements) && has_labels(worker, requirements) &&
+         understands_payload(worker, requirements);
 }
 
 bool fits_now(const Pool& pool, const Worker& worker, const Requirements& requirements) {
@@ -231,6 +240,8 @@ WaitReason WaitExplainer::diagnose(const Run& run, const Requirements& requireme
   switch (closest_mismatch) {
     case MismatchReason::kNoWorker:
       return wait_reason_of("the pool " + printable(run.pool->name) + " has no worker", true);
+    case MismatchReason::kOnlyRunsCommands:
+      return wait_reason_of("the task has no command, and all workers can only run commands", true);
     case MismatchReason::kMissingLabels:
       return wait_reason_of(missing_labels_text(requirements, missing), true);
     case MismatchReason::kTooSmall:
