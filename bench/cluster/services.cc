@@ -260,6 +260,13 @@ class ServicesBench {
     return sum;
   }
 
+  // Removes the leader's statistics from the description of a cache region.
+  [[nodiscard]] std::string without_leader(std::string region) const {
+    const auto leader = std::ranges::find(ports_, QuorateStore::http_port_of(store_.leader()));
+    const size_t begin = region.find("{\"node\":" + std::to_string(leader - ports_.begin() + 1));
+    return region.erase(begin, region.find('}', begin) - begin);
+  }
+
   void measure_hits() {
     const uint16_t leader = QuorateStore::http_port_of(store_.leader());
     cache_load_.on_request = [this, leader](size_t client, size_t key, bool is_read) {
@@ -284,8 +291,8 @@ class ServicesBench {
     cache_load_.on_request = nullptr;
   }
 
-  // Measures the cache hit rate on followers. Reads at a key's leader count as neither hits nor
-  // misses. "counted" relates the sum of both to the reads that were sent to followers.
+  // Measures the cache hit rate on followers. "counted" relates the sum of their hits and misses
+  // to the reads that were sent to them.
   void measure_hit_rate(const std::string& name, uint64_t reads_percent) {
     const uint64_t requests = arguments_.by_mode(200'000, 15'000, 200);
     cache_load_.start_run(reads_percent);
@@ -297,12 +304,16 @@ class ServicesBench {
     const auto counter_delta = [&](const char* field) {
       return sum_json_field(after, field) - sum_json_field(before, field);
     };
+    const auto followers_delta = [&](const char* field) {
+      return sum_json_field(without_leader(after), field) -
+             sum_json_field(without_leader(before), field);
+    };
     const double percent_per_read = 100 / std::max(ideal_caches_.counts.reads, 1.0);
     std::vector<NamedValue> values = {
-        {"share", counter_delta("hits") * percent_per_read, "%"},
+        {"share", followers_delta("hits") * percent_per_read, "%"},
         {"ideal_updating", ideal_caches_.counts.updating_hits * percent_per_read, "%"},
         {"ideal_invalidating", ideal_caches_.counts.invalidating_hits * percent_per_read, "%"},
-        {"counted", (counter_delta("hits") + counter_delta("misses")) * percent_per_read, "%"}};
+        {"counted", (followers_delta("hits") + followers_delta("misses")) * percent_per_read, "%"}};
     if (name == "hits_implied_125") {
       for (const char* field : {"messages", "invalidations"}) {
         values.push_back(

@@ -43,6 +43,9 @@ class NodeCacheApi {
   // Wakes the clients at all nodes that wait for `tag` in the keys of a volatile group.
   virtual void report_change(GroupId group, const state::ChangeTag& tag) = 0;
   virtual void count_lost_writes(uint64_t count) = 0;
+  // Counts a read that this node's state machine has answered, without the cache. A leader has all
+  // values of its group in memory, so only the read of a missing key is a miss.
+  virtual void count_leader_read(uint32_t region, bool has_found_key) = 0;
   virtual void set_region(uint32_t region, const RegionOptions& options) = 0;
   // Returns true if this node has a cached response for the key that `line` identifies, and may
   // serve it now.

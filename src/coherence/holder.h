@@ -99,6 +99,13 @@ class CacheHolder {
     ++region_of(region).counts.misses;
     ++misses_;
   }
+  // Counts a read that this node has served from the state machine of a group that it leads.
+  void count_leader_hit(uint32_t region) {
+    RegionStats& counts = region_of(region).counts;
+    ++counts.hits;
+    ++counts.leader_hits;
+    ++hits_;
+  }
   // Handles the response from the group leader `home`, and caches it if the response's header,
   // `fill`, allows that.
   [[nodiscard]] FillResult on_fill(RequestId request, NodeId home, const FillHeader& fill,

@@ -29,6 +29,7 @@ struct RegionStats {
   uint64_t bytes = 0;
   uint64_t hits = 0;
   uint64_t misses = 0;
+  uint64_t leader_hits = 0;  // the part of `hits` that this node has served as the group's leader
   uint64_t evictions = 0;
   uint64_t invalidations = 0;  // cached responses that a write has invalidated
   // Messages between this node and the group leaders, in both directions: misses, invalidations,

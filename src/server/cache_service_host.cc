@@ -85,8 +85,10 @@ void collect_cache_metrics(node::Node& node, Metrics& metrics) {
   set_gauge(metrics, "quorate_cache_invalid_entries",
             "Cached values that cannot be served: they await a lease or removal.",
             sum.entries - sum.modified - sum.exclusive - sum.shared);
-  set_counter(metrics, "quorate_cache_hits_total", "Reads served from the cache.", sum.hits);
-  set_counter(metrics, "quorate_cache_misses_total", "Uncached reads, sent to the group leader.",
+  set_counter(metrics, "quorate_cache_hits_total", "Cache reads served from this node's memory.",
+              sum.hits);
+  set_counter(metrics, "quorate_cache_misses_total",
+              "Cache reads that were sent to the group leader, or found no key at the leader.",
               sum.misses);
   set_counter(metrics, "quorate_cache_evictions_total", "Values removed to make room.",
               sum.evictions);

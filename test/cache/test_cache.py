@@ -49,7 +49,7 @@ def test_every_node_returns_the_newest_value(shared):
         for _ in range(20):
             cache.get("newest-1")
     hits = [sum(node["hits"] for node in cache.stats()["nodes"]) for cache in each]
-    assert hits[0] > 0, "two of three nodes do not lead the group, and read from their memory"
+    assert hits[0] > 0, "the nodes read from their memory"
 
 
 @pytest.mark.parametrize("ttl", [None, 600])
@@ -59,8 +59,7 @@ def test_a_key_stays_cached_while_it_is_being_written(shared, ttl):
     for number in range(40):
         each[number % len(each)].put("k", str(number), ttl=ttl)
         assert [cache.get("k") for cache in each] == [str(number).encode()] * len(each)
-    _, *followers = sorted(each[0].stats()["nodes"], key=lambda node: node["hits"])
-    for node in followers:
+    for node in each[0].stats()["nodes"]:
         assert node["hits"] + node["misses"] == 40 and node["hits"] >= 20, node
 
 

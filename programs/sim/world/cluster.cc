@@ -444,7 +444,7 @@ void Cluster::collect_counters(const node::Node& node) {
   }
   const coherence::NodeCacheStats cache_stats = node.cache().stats();
   for (const auto& [number, region] : cache_stats.regions) {
-    world_.count("cache_hit", region.hits);
+    world_.count("cache_hit", region.hits - region.leader_hits);
     world_.count("cache_evicted", region.evictions);
   }
   world_.count("cache_invalidated", cache_stats.acknowledgements);

@@ -8,6 +8,7 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
+#include "state/registry.h"
 
 namespace quorate::node {
 
@@ -27,7 +28,7 @@ void CacheProtocol::read(const coherence::CacheableRead& read, state::Done done)
   if (bypasses_cache(read.query.group)) {
     state::Query query = read.query;
     query.mode = {};
-    proposer_.query(query, std::move(done));
+    proposer_.query(query, with_counting(read.region, std::move(done)));
     return;
   }
   const GroupId group = read.query.group;
@@ -57,6 +58,27 @@ void CacheProtocol::read(const coherence::CacheableRead& read, state::Done done)
   // The notification may be lost, or the write stalled. The reader must then have time left for a
   // fetch.
   refresh({id, *point, now + std::min(settings_.lease, read.query.timeout / 2)});
+}
+
+state::Done CacheProtocol::with_counting(uint32_t region, state::Done done) {
+  return [this, region, alive = lifetime_.observe(), done = std::move(done)](
+             const Status& status, std::string_view answer,
+             const state::AnswerOrigin& origin) mutable {
+    if (alive && status.ok()) {
+      count_leader_read(region,
+                        origin.node == settings_.self && state::code_of(answer) == Code::kOk);
+    }
+    done(status, answer, origin);
+  };
+}
+
+void CacheProtocol::count_leader_read(uint32_t region, bool has_found_key) {
+  const coherence::CacheLockGuard lock(settings_.mutex);
+  if (has_found_key) {
+    holder_.count_leader_hit(region);
+  } else {
+    holder_.count_miss(region);
+  }
 }
 
 void CacheProtocol::refresh(const WaitingRefresh& waiting) {

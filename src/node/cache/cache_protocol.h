@@ -92,6 +92,7 @@ class CacheProtocol final : public coherence::NodeCacheApi {
     host_.report_change(group, tag);
   }
   void count_lost_writes(uint64_t count) override { lost_writes_ += count; }
+  void count_leader_read(uint32_t region, bool has_found_key) override;
   void set_region(uint32_t region, const coherence::RegionOptions& options) override {
     const coherence::CacheLockGuard lock(settings_.mutex);
     holder_.set_region(region, options);
@@ -165,6 +166,8 @@ class CacheProtocol final : public coherence::NodeCacheApi {
     return !settings_.is_enabled || (settings_.mutex == nullptr && host_.is_leader_of(group)) ||
            host_.refuses_clients();
   }
+  // Wraps the callback of a read that bypasses the cache, so that the statistics include the read.
+  [[nodiscard]] state::Done with_counting(uint32_t region, state::Done done);
   void handle_message(NodeId from, const coherence::Message& message);
   void send(NodeId to, const coherence::Message& message);
   // Serves the reader from this node's replica, queues it in refreshes_, or asks the leader.

@@ -116,19 +116,32 @@ Caches::Caches(Proposer& proposer)
 
 void Caches::run(const Get& verb, const Region& region, const CallOptions& options,
                  Done<Get> done) {
-  kv_.get({region.keyspace, verb.key}, make_read_options(options),
-          [done = std::move(done)](const Result<kv::GetResult>& found,
-                                   const AnswerOrigin& origin) mutable {
-            if (!found.ok()) {
-              return done(found.status(), origin);
-            }
-            const Entry entry = entry_of({}, found->item);
-            if (entry.version != 0) {
-              done(entry, origin);
-            } else {
-              done(Status(Reason::kNoSuchKey), origin);
-            }
-          });
+  auto respond = [done = std::move(done)](const Result<kv::GetResult>& found,
+                                          const AnswerOrigin& origin) mutable {
+    if (!found.ok()) {
+      return done(found.status(), origin);
+    }
+    const Entry entry = entry_of({}, found->item);
+    if (entry.version != 0) {
+      done(entry, origin);
+    } else {
+      done(Status(Reason::kNoSuchKey), origin);
+    }
+  };
+  // A read that the state machine answers at once never reaches the cache, which counts the others.
+  const kv::Get query{region.keyspace, verb.key};
+  bool is_answered = false;
+  kv_.try_get_locally(query, make_read_options(options),
+                      [&](const Result<kv::GetResult>& found, const AnswerOrigin& origin) {
+                        is_answered = true;
+                        if (front_ != nullptr) {
+                          front_->count_leader_read(query.keyspace.value(), found.ok());
+                        }
+                        respond(found, origin);
+                      });
+  if (!is_answered) {
+    kv_.get(query, make_read_options(options), std::move(respond));
+  }
 }
 
 PeekResult Caches::peek_as_leader(const Get& verb, std::string& value) {

@@ -101,6 +101,7 @@ class VolatileLeader final : public Proposer, public coherence::NodeCacheApi, pr
   }
   void report_change(GroupId, const state::ChangeTag&) override {}
   void count_lost_writes(uint64_t count) override { lost_writes += count; }
+  void count_leader_read(uint32_t, bool) override {}
   void set_region(uint32_t, const coherence::RegionOptions&) override {}
   bool is_cached(coherence::LineId) const override { return false; }
   coherence::NodeCacheStats stats() const override { return {}; }
