@@ -79,7 +79,7 @@ groups:
       - alert: QuorateSlowWrites
         expr: |
           histogram_quantile(0.95, sum by (le, instance)
-            (rate(quorate_http_request_seconds_bucket{route=~"PUT .*"}[5m]))) > 0.1
+            (rate(quorate_http_request_seconds_bucket{kind="write"}[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -88,7 +88,7 @@ groups:
       - alert: QuorateSlowCommands
         expr: |
           histogram_quantile(0.95, sum by (le, instance)
-            (rate(quorate_resp_command_seconds_bucket{command!~"b[lrz].*|xread.*|wait.*|lock.*|queue.consume|(task|stream)[.].*"}[5m]))) > 0.1
+            (rate(quorate_resp_command_seconds_bucket{command!~"b[lrz].*|xread.*|wait.*|lock[.](acquire.*|upgrade|call)|queue.consume|cache.load|task[.](take|next|wait|events)|stream.take"}[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:

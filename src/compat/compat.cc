@@ -68,6 +68,7 @@ void bind_compat(const http::ServiceDependencies& dependencies, kv::Api& kv, htt
     for (const Route& route : legacy_system->routes) {
       http::RouteDoc doc = route.doc;
       doc.group = legacy_system->doc_heading;
+      doc.service = route.service;
       router.add(doc,
                  [backend, legacy_system, &route](const http::Request&, http::Responder original) {
                    const http::Responder responder = with_error_fields(*legacy_system, original);

@@ -261,6 +261,12 @@ std::string new_task_id(const http::Request& request) {
   return text;
 }
 
+// Other kinds of values can only have a meaning for the framework's own workers.
+bool has_command(const JsonBody& body) {
+  const json::value* const command = body.fields().if_contains("command");
+  return command != nullptr && (command->is_string() || command->is_array());
+}
+
 Status submit_task(const Call& call) {
   http::FirstErrorCollector errors;
   const JsonBody body = errors(JsonBody::parse(call.request().body));
@@ -276,13 +282,16 @@ Status submit_task(const Call& call) {
   Resources requirements;
   RETURN_IF_ERROR(read_requirements(body, "requirements", requirements));
   RETURN_IF_ERROR(read_requirements(body, "worker_requirements", requirements));
+  const bool needs_custom_worker =
+      !has_command(body) && call.backend.kv.proposer().active_level() >= task::kCustomWorkerLevel;
   call.backend.tasks.call(task::Submit{.run = task::kRollingRun,
                                        .tasks = {{.name = id,
                                                   .payload = call.request().body,
                                                   .memory = requirements.memory,
                                                   .slots = requirements.slots,
                                                   .labels = requirements.labels,
-                                                  .priority = priority}},
+                                                  .priority = priority,
+                                                  .needs_custom_worker = needs_custom_worker}},
                                        .is_rolling = true},
                           call.options(), respond_with_id(call, "task_id", id));
   return Status::success();
@@ -303,10 +312,16 @@ std::string_view status_of(const task::TaskView& task) {
 void write_task(const task::TaskView& task, std::vector<JsonMember>& members, JsonWriter& json) {
   constexpr std::string_view kReservedFields[] = {
       "task_id", "status", "worker_id", "started", "execution_time_seconds",
-      "result",  "error",  "why"};
+      "result",  "error",  "why",       "created", "ended"};
   json.field("task_id", json_name(task.name)).field("status", status_of(task));
   if (!task.worker.empty()) {
     json.field("worker_id", json_name(task.worker)).field("started", iso_time(task.started_at));
+  }
+  for (const auto& [name, time] :
+       {std::pair("created", task.created_at), std::pair("ended", task.ended_at)}) {
+    if (time != Stamp()) {
+      json.field(name, iso_time(time));
+    }
   }
   if (task.result.duration > Duration()) {
     write_double("execution_time_seconds", static_cast<double>(task.result.duration.nanos()) / 1e9,
@@ -593,56 +608,69 @@ constexpr Route kRoutes[] = {
       kWriteParameters, BodyKind::kRaw,
       R"({"worker_id":"gpu-1","capabilities":{"hardware":["cuda"],"memory_gb":16}})",
       kWorkerResponseExample},
-     register_worker},
+     register_worker,
+     ServiceId::kTask},
     {{Method::kPost, "/api/workers/status", "",
       "Store the status of a worker. It is removed after 60 s without a request.", kWriteParameters,
       BodyKind::kRaw, R"({"worker_id":"gpu-1","status":"running"})", kWorkerResponseExample},
-     update_worker},
+     update_worker,
+     ServiceId::kTask},
     {{Method::kGet, "/api/workers", "",
       "List up to 10,000 workers of the default pool, in `workers` and in a field for each id.",
       kReadParameters, BodyKind::kNone, "", kWorkersExample},
-     list_workers},
+     list_workers,
+     ServiceId::kTask},
     {{Method::kGet, "/workers", "", "Like GET /api/workers.", kReadParameters, BodyKind::kNone, "",
       kWorkersExample},
-     list_workers},
+     list_workers,
+     ServiceId::kTask},
     {{Method::kPost, "/workers/{id...}/drain", "",
       "Give a worker no new tasks. `running` counts those that it still has.", kDrainParameters,
       BodyKind::kRaw, "{}", R"({"status":"ok","running":0})"},
-     drain_worker},
+     drain_worker,
+     ServiceId::kTask},
     {{Method::kPost, "/api/tasks", "",
       "Add a task to the run 'tasks'. A larger `priority` runs first (default: 1). Without a "
-      "`task_id`, the task gets a new one.",
+      "`task_id`, the task gets a new one. `quorate worker` runs only tasks with a `command`.",
       kWriteParameters, BodyKind::kRaw,
       R"({"type":"test","priority":5,"requirements":{"hardware":["cuda"],"min_memory_gb":8}})",
       kTaskResponseExample},
-     submit_task},
+     submit_task,
+     ServiceId::kTask},
     {{Method::kPost, "/api/tasks/submit", "", "Like POST /api/tasks.", kWriteParameters,
       BodyKind::kRaw, R"({"task_id":"task-1","type":"benchmark"})", kTaskResponseExample},
-     submit_task},
+     submit_task,
+     ServiceId::kTask},
     {{Method::kGet, "/api/tasks", "", "List tasks, with the fields of their submissions.",
       kListTasksParameters, BodyKind::kNone, "",
       R"({"tasks":[{"task_id":"task-1","status":"pending"}],"more":false,"next":1})"},
-     list_tasks},
+     list_tasks,
+     ServiceId::kTask},
     {{Method::kGet, "/api/tasks/{id...}", "", "Show one task, with its result.",
       kReadTaskParameters, BodyKind::kNone, "", R"({"task_id":"task-1","status":"pending"})"},
-     get_task},
+     get_task,
+     ServiceId::kTask},
     {{Method::kPost, "/api/tasks/{id...}/cancel", "", "Cancel a task that has not ended.",
       kWriteTaskParameters, BodyKind::kRaw, "{}", kTaskResponseExample},
-     cancel_task},
+     cancel_task,
+     ServiceId::kTask},
     {{Method::kGet, "/task_results", "", "List the completed and failed tasks, with their results.",
       std::span(kListTasksParameters).subspan(1), BodyKind::kNone, "",
       R"({"results":[{"task_id":"task-1","status":"completed"}],"more":false,"next":1})"},
-     list_results},
+     list_results,
+     ServiceId::kTask},
     {{Method::kGet, "/statistics", "", "Count the tasks, and the idle workers as `workers_active`.",
       kReadParameters, BodyKind::kNone, "",
       R"({"tasks_pending":1,"tasks_completed":2,"tasks_failed":0,"tasks_created":3,)"
       R"("workers_active":1})"},
-     get_totals<write_statistics>},
+     get_totals<write_statistics>,
+     ServiceId::kTask},
     {{Method::kGet, "/system_metrics", "",
       "Show the `hardware_metrics` that each worker has last sent, and count the pending tasks.",
       kReadParameters, BodyKind::kNone, "",
       R"({"workers":[{"id":"gpu-1"}],"more":false,"coordinator":{"queue_length":1}})"},
-     get_totals<write_system_metrics>},
+     get_totals<write_system_metrics>,
+     ServiceId::kTask},
     {{Method::kGet,
       "/status",
       "",
@@ -652,7 +680,8 @@ constexpr Route kRoutes[] = {
       "",
       R"({"status":"running","version":"0.3.0","uptime":60,"workers":{"total":1,"active":0,)"
       R"("idle":1},"tasks":{"total":1,"pending":1,"running":0,"completed":0,"failed":0}})"},
-     get_status},
+     get_status,
+     ServiceId::kNode},
 };
 
 }  // namespace

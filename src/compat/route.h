@@ -33,6 +33,7 @@ using http::Method;
 using http::ParameterDoc;
 using http::ParameterLocation;
 using state::AnswerOrigin;
+using state::ServiceId;
 
 // The clients of the synchronization systems never renew a lock, so it gets the longest lease.
 inline constexpr Duration kLockLease = Duration::seconds(86'400);
@@ -151,9 +152,10 @@ struct RaftStatus {
 [[nodiscard]] RaftStatus raft_status(http::Admin& admin);
 
 struct Route {
-  http::RouteDoc doc;  // without `group`
+  http::RouteDoc doc;  // without `group` and `service`
   // Responds now or later, or returns an error if the request is invalid.
   Status (*handler)(const Call& call);
+  ServiceId service;  // see RouteDoc::service
 };
 
 struct LegacySystem {

@@ -75,7 +75,8 @@ constexpr Route kSharedRouteTable[] = {
       .response_example = R"({"status":"healthy","node_id":"node-1","role":"leader","term":3,)"
                           R"("timestamp":1700000000.5})",
       .access = http::RouteAccess::kAnyone},
-     get_health},
+     get_health,
+     ServiceId::kNode},
     {{.method = Method::kGet,
       .pattern = "/api/status",
       .summary = "Show this node's view of the meta group, and of locks, queues and its cache.",
@@ -83,7 +84,8 @@ constexpr Route kSharedRouteTable[] = {
       .response_extra_fields =
           R"({"current_leader":null,"running":true,"uptime":60,"commit_index":9,"last_applied":9,)"
           R"("raft":null,"cache":null,"lock_manager":null,"queue":null})"},
-     get_node_status},
+     get_node_status,
+     ServiceId::kNode},
 };
 
 }  // namespace

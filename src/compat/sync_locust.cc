@@ -202,13 +202,18 @@ Status list_queues(const Call& call) {
 // ---- the cache ----------------------------------------------------------------------------------
 
 Status get_value(const Call& call) {
-  const bool is_hit = call.backend.caches.is_cached({}, call.path_parameter("key"));
-  const auto write = [call, is_hit](const cache::Entry& entry, JsonWriter& json) {
-    write_value("value", entry.value, json.field("key", json_name(call.path_parameter("key"))));
-    json.field("source", is_hit ? "cache" : "redis").field("node_id", call.node_name());
+  const auto respond = [call](const Result<cache::Entry>& entry, const AnswerOrigin& origin) {
+    if (!entry.ok()) {
+      return call.fail(entry.status(), origin);
+    }
+    const bool is_hit = origin.node == call.backend.admin.node_id();
+    call.send([&](JsonWriter& json) {
+      write_value("value", entry->value, json.field("key", json_name(call.path_parameter("key"))));
+      json.field("source", is_hit ? "cache" : "redis").field("node_id", call.node_name());
+    });
   };
   call.backend.caches.call(cache::Get{kDefaultRegion, call.path_parameter("key")}, call.options(),
-                           call.respond_with(write));
+                           respond);
   return Status::success();
 }
 
@@ -280,23 +285,28 @@ constexpr Route kRoutes[] = {
       "granted_shared, or denied_conflict with the holders in `waiting_on`.",
       kWriteParameters, BodyKind::kJson, R"({"resource":"report","owner":"ada","mode":"X"})",
       R"({"success":true,"data":{"status":"granted","resource":"report","owner":"ada"}})"},
-     acquire},
+     acquire,
+     ServiceId::kLock},
     {{Method::kGet, "/locks", "", "List the locks that are held. `more` is true beyond 10,000.",
       kReadParameters, BodyKind::kNone, "",
       R"({"node_id":"node-1","role":"leader","locks":{"report":{"mode":"X","owners":["ada"]}},)"
       R"("more":false})"},
-     list_locks},
+     list_locks,
+     ServiceId::kLock},
     {{Method::kPost, "/unlock", "", "Release a lock. The status is unlocked or unlock_failed.",
       kWriteParameters, BodyKind::kJson, R"({"resource":"report","owner":"ada"})",
       R"({"success":true,"data":{"status":"unlocked","resource":"report","owner":"ada"}})"},
-     release},
+     release,
+     ServiceId::kLock},
     {{Method::kPost, "/queue/produce", "", "Send any JSON value as a message.", kWriteParameters,
       BodyKind::kJson, R"({"queue_name":"jobs","message":{"page":1}})", kProduceResponseExample,
       kAuthenticated, R"({"message":null})"},
-     produce_from_json_field},
+     produce_from_json_field,
+     ServiceId::kQueue},
     {{Method::kPost, "/queue/produce/{queue...}", "", "Send the body as a message.",
       kWriteQueueParameters, BodyKind::kRaw, R"({"page":1})", kProduceResponseExample},
-     produce_from_body},
+     produce_from_body,
+     ServiceId::kQueue},
     {{.method = Method::kGet,
       .pattern = "/queue/consume/{queue...}",
       .summary = "Remove a message and return it, or 404. If the response is lost, so is the "
@@ -305,12 +315,14 @@ constexpr Route kRoutes[] = {
       .response_example = R"({"success":true,"message":{"page":1}})",
       .is_mutating_get = true,
       .response_extra_fields = R"({"message":null})"},
-     consume},
+     consume,
+     ServiceId::kQueue},
     {{Method::kGet, "/queue/metrics", "",
       "Show the waiting messages of each queue. `more` is true beyond 10,000 queues.",
       kReadParameters, BodyKind::kNone, "",
       R"({"node_id":"node-1","total_queues":1,"queues":{"jobs":{"depth":2}},"more":false})"},
-     list_queues},
+     list_queues,
+     ServiceId::kQueue},
     {{.method = Method::kPost,
       .pattern = "/cache",
       .summary = "Store any JSON value in the default region.",
@@ -320,7 +332,8 @@ constexpr Route kRoutes[] = {
       .response_example = kPutResponseExample,
       .body_extra_fields = kPutExtraFields,
       .response_extra_fields = kResponseExtraFields},
-     put_value<false>},
+     put_value<false>,
+     ServiceId::kCache},
     {{.method = Method::kPost,
       .pattern = "/cache/{key...}",
       .summary = "Like POST /cache, with the key in the path.",
@@ -330,24 +343,29 @@ constexpr Route kRoutes[] = {
       .response_example = kPutResponseExample,
       .body_extra_fields = kPutExtraFields,
       .response_extra_fields = kResponseExtraFields},
-     put_value<true>},
+     put_value<true>,
+     ServiceId::kCache},
     {{.method = Method::kGet,
       .pattern = "/cache/{key...}",
-      .summary = "Return a value, or 404. `source` is cache if this node had a copy, and redis if "
-                 "the value was read from the keyspace.",
+      .summary =
+          "Return a value, or 404. `source` is cache if this node had the value, and redis if "
+          "it had to ask the leader.",
       .parameters = kReadKeyParameters,
       .response_example = R"({"key":"user-7","value":"ada","source":"cache","node_id":"node-1"})",
       .response_extra_fields = kResponseExtraFields},
-     get_value},
+     get_value,
+     ServiceId::kCache},
     {{Method::kGet, "/cache/metrics", "",
       "Show this node's cache of the default region. `hit_rate` is in per cent.", kReadParameters,
       BodyKind::kNone, "",
       R"({"node_id":"node-1","metrics":{"hits":2,"misses":1,"total_requests":3,"hit_rate":66.67,)"
       R"("current_size":1,"capacity":100000}})"},
-     get_cache_metrics},
+     get_cache_metrics,
+     ServiceId::kCache},
     {{Method::kDelete, "/cache/{key...}", "", "Delete a value. A missing value is not an error.",
       kWriteKeyParameters, BodyKind::kNone, "", R"({"success":true,"key":"user-7"})"},
-     delete_value},
+     delete_value,
+     ServiceId::kCache},
 };
 
 void write_error(std::string_view message, JsonWriter& json) {

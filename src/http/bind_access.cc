@@ -382,7 +382,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
 }  // namespace
 
 void bind_access(AccessAdmin& access, Router& router) {
-  add_routes(kAccessRoutes, &access, router);
+  add_routes(kAccessRoutes, &access, state::ServiceId::kNode, router);
 }
 
 }  // namespace quorate::http

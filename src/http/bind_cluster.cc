@@ -553,6 +553,8 @@ std::string_view upgrade_state(const ClusterStatus& status) {
   return "in_progress";
 }
 
-void bind_cluster(Admin& admin, Router& router) { add_routes(kClusterRoutes, &admin, router); }
+void bind_cluster(Admin& admin, Router& router) {
+  add_routes(kClusterRoutes, &admin, state::ServiceId::kNode, router);
+}
 
 }  // namespace quorate::http

@@ -111,19 +111,23 @@ constexpr ParameterDoc kViewParameters[] = {{"view", ParameterLocation::kPath, "
                                              "Name of the view; only the browser interprets it."}};
 constexpr ParameterDoc kAssetParameters[] = {
     {"name", ParameterLocation::kPath, "string", "Name of the file."}};
-constexpr RouteDoc kPageRoutes[] = {{.method = Method::kGet,
-                                     .pattern = "/",
-                                     .group = kDocsHeading,
-                                     .summary = "The web console, which shows the cluster.",
-                                     .response_example = "<!doctype html>",
-                                     .access = RouteAccess::kAnyone},
-                                    {.method = Method::kGet,
-                                     .pattern = "/ui/{view...}",
-                                     .group = kDocsHeading,
-                                     .summary = "A view of the web console.",
-                                     .parameters = kViewParameters,
-                                     .response_example = "<!doctype html>",
-                                     .access = RouteAccess::kAnyone}};
+
+constexpr RouteDoc page_route(std::string_view pattern, std::string_view summary,
+                              std::span<const ParameterDoc> parameters = {}) {
+  return {.method = Method::kGet,
+          .pattern = pattern,
+          .group = kDocsHeading,
+          .summary = summary,
+          .parameters = parameters,
+          .response_example = "<!doctype html>",
+          .access = RouteAccess::kAnyone};
+}
+
+constexpr RouteDoc kPageRoutes[] = {
+    page_route("/", "The web console, which shows the cluster."),
+    page_route("/ui/{view...}", "A view of the web console.", kViewParameters),
+    only_for(verb::Audience::kOwnPrograms, page_route("/ui", "Like GET /.")),
+    only_for(verb::Audience::kOwnPrograms, page_route("/ui/", "Like GET /."))};
 constexpr RouteDoc kAssetRoute = {.method = Method::kGet,
                                   .pattern = "/ui/assets/{name}",
                                   .group = kDocsHeading,

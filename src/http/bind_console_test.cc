@@ -55,7 +55,9 @@ class BindPageTest : public ::testing::Test {
 TEST_F(BindPageTest, every_console_view_serves_the_same_page_and_its_assets_exist) {
   const std::string page = get("/").body;
   EXPECT_EQ(page.substr(0, 15), "<!doctype html>");
-  EXPECT_EQ(get("/ui/queues/a/b").body, page);
+  for (const char* const path : {"/ui", "/ui/", "/ui/queues/a/b"}) {
+    EXPECT_EQ(get(path).body, page) << path;
+  }
   size_t files = 0;
   constexpr std::string_view kPlace = "\"/ui/assets/";
   for (size_t at = page.find(kPlace); at != page.npos; at = page.find(kPlace, at + 1), ++files) {

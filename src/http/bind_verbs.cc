@@ -139,7 +139,8 @@ void add_verb_route(std::shared_ptr<VerbRoute> route, Router& router) {
   route->response_example = example_response(route->verb);
   const verb::Verb& verb = route->verb.verb;
   route->summary.append(verb.text).append(verb.details.empty() ? "" : " ").append(verb.details);
-  const RouteDoc doc = {.method = parse_method(route->http.method),
+  const Method method = parse_method(route->http.method);
+  const RouteDoc doc = {.method = method,
                         .pattern = route->http.pattern,
                         .group = route->api.name().title,
                         .summary = route->summary,
@@ -148,9 +149,11 @@ void add_verb_route(std::shared_ptr<VerbRoute> route, Router& router) {
                         .body_example = route->body_example,
                         .response_example = route->response_example,
                         .may_block = route->verb.may_wait || verb.may_block,
+                        .is_read_only_post = route->verb.is_query && method == Method::kPost,
                         .is_administrative = route->verb.is_administrative(),
                         .is_destructive = route->verb.is_destructive(),
-                        .audience = verb.audience};
+                        .audience = verb.audience,
+                        .service = route->api.service()};
   router.add(doc, [route, doc](const Request& request, const Responder& responder) {
     const Status status = check_query(request, doc.parameters);
     if (status.ok()) {

@@ -20,6 +20,7 @@
 
 #include "base/function.h"
 #include "http/message.h"
+#include "state/machine.h"
 #include "verb/rules.h"
 
 namespace quorate::http {
@@ -84,6 +85,9 @@ struct RouteDoc {
   // True for a route that returns stored data without a request to its group.
   bool exports_data = false;
   verb::Audience audience = verb::Audience::kUsers;
+  // The service as whose traffic the metrics and the console count the requests. kNode is for the
+  // routes that access no data of a service, such as a health check.
+  state::ServiceId service = state::ServiceId::kNode;
 };
 [[nodiscard]] constexpr RouteDoc only_for(verb::Audience audience, RouteDoc doc) {
   doc.audience = audience;

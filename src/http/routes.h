@@ -23,21 +23,22 @@ struct RouteDefinition {
 // The rows must outlive the router, and so must the context if `Pointer` is a raw pointer.
 template <class Context, size_t kCount, class Pointer>
 void add_routes(const RouteDefinition<Context> (&definitions)[kCount], const Pointer& context,
-                Router& router) {
+                state::ServiceId service, Router& router) {
   for (const RouteDefinition<Context>& definition : definitions) {
-    router.add(definition.doc,
-               [context, &definition](const Request& request, const Responder& responder) {
-                 Status status;
-                 if (!definition.ignores_unknown_query) {
-                   status = check_query(request, definition.doc.parameters);
-                 }
-                 if (status.ok()) {
-                   status = definition.handler(*context, request, responder);
-                 }
-                 if (!status.ok()) {
-                   responder.fail(status);
-                 }
-               });
+    RouteDoc doc = definition.doc;
+    doc.service = service;
+    router.add(doc, [context, &definition](const Request& request, const Responder& responder) {
+      Status status;
+      if (!definition.ignores_unknown_query) {
+        status = check_query(request, definition.doc.parameters);
+      }
+      if (status.ok()) {
+        status = definition.handler(*context, request, responder);
+      }
+      if (!status.ok()) {
+        responder.fail(status);
+      }
+    });
   }
 }
 

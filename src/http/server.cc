@@ -9,6 +9,7 @@
 #include "http/connection.h"
 #include "http/shared.h"
 #include "http/socket_exchange.h"
+#include "meta/types.h"
 
 namespace quorate::http {
 namespace {
@@ -22,11 +23,28 @@ std::string http_date(Stamp wall) {
   return std::string(text, size);
 }
 
-std::string name_of(const Router::Route* route) {
-  if (route == nullptr) {
-    return "none";
+// Returns the label `kind` of a route's metrics.
+std::string kind_of(const RouteDoc& doc) {
+  if (doc.may_block) {
+    return "blocking";
   }
-  return std::string(http::name_of(route->doc.method)) + " " + std::string(route->doc.pattern);
+  const bool is_read = doc.method == Method::kGet ? !doc.is_mutating_get : doc.is_read_only_post;
+  return is_read ? "read" : "write";
+}
+
+// Only the routes of a service have the labels `service` and `kind`.
+Labels labels_of(const Router::Route* route) {
+  if (route == nullptr) {
+    return {{"route", "none"}};
+  }
+  const RouteDoc& doc = route->doc;
+  Labels labels = {{"route", std::string(name_of(doc.method)) + " " + std::string(doc.pattern)}};
+  if (doc.service != state::ServiceId::kNode) {
+    const auto index = static_cast<size_t>(doc.service);
+    labels.push_back({"service", std::string(verb::kNamesOf<state::ServiceId>[index])});
+    labels.push_back({"kind", kind_of(doc)});
+  }
+  return labels;
 }
 
 listener::ConnectionSet::Limits limits_of(const ServerOptions& options) {
@@ -151,15 +169,16 @@ void Server::SharedState::record_response(const Router::Route* route, int status
   RouteMetrics& entry = route_metrics[route];
   const auto status_class = static_cast<size_t>(std::clamp(status / 100, 1, 5));
   if (entry.requests_by_status_class[status_class] == nullptr) {
-    entry.requests_by_status_class[status_class] = &metrics->counter(
-        "quorate_http_requests_total", "HTTP requests answered.",
-        {{"route", name_of(route)}, {"status", std::to_string(status_class) + "xx"}});
+    Labels labels = labels_of(route);
+    labels.push_back({"status", std::to_string(status_class) + "xx"});
+    entry.requests_by_status_class[status_class] =
+        &metrics->counter("quorate_http_requests_total", "HTTP requests answered.", labels);
   }
   if (entry.latency == nullptr) {
     entry.latency =
         &metrics->histogram("quorate_http_request_seconds",
                             "Time from receiving the complete request to sending the response.",
-                            MetricUnit::kNanos, {{"route", name_of(route)}});
+                            MetricUnit::kNanos, labels_of(route));
   }
   entry.requests_by_status_class[status_class]->add();
   entry.latency->record(elapsed);

@@ -576,7 +576,7 @@ std::string NodeRuntime::resp_address() const {
 void NodeRuntime::open_console() {
   console_ = std::make_unique<Console>(
       NodeMetricsSampler::Dependencies{clock_, *disk_, *node_, admin_->lag(), *long_commands_,
-                                       metrics_, router_, kVersion},
+                                       metrics_, kVersion},
       *loop_, *admin_, services_->apis());
   console_->set_handler(kReplyPieceRequestTag, [this](std::string_view request) {
     return large_replies_->read_chunk(request.substr(1));

@@ -5,6 +5,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -27,7 +28,8 @@ namespace quorate::verb {
 // The summary of a state machine that the web console displays. It contains object
 // counts, and a number that changes when there is a new incident, such as a failed job.
 struct ConsoleSummary {
-  // Named counts. The console adds them up over all groups.
+  // Named counts. The console adds them up over all groups, and keeps the history of "hits" and
+  // "misses".
   std::vector<std::pair<std::string_view, uint64_t>> counts = {};
   uint64_t incident_version = 0;  // changes whenever the list of incidents does
 };
@@ -49,6 +51,35 @@ struct IncidentTemplates {
   std::string_view singular = {};
   std::string_view plural = {};
   Duration report_interval = {};  // the minimum time between two reports for a group
+};
+
+// Describes the console's charts of a single object, such as a queue or a job.
+struct ObjectCharts {
+  static constexpr size_t kLinesMax = 4;
+  struct Line {
+    std::string_view name = {};
+    bool is_counter = false;  // the chart shows its increase
+  };
+  struct Name {
+    std::string_view pool = {};  // empty if the service has no pools
+    std::string_view name = {};
+  };
+  struct Activity {
+    Name object = {};
+    uint64_t events = 0;  // such as messages or rows
+  };
+  struct Values {
+    uint64_t partitions = 1;  // the values of so many groups add up to those of the object
+    std::vector<std::optional<uint64_t>> by_line = {};
+  };
+
+  std::span<const Line> lines = {};  // empty if the service has no such charts
+  // Returns the objects that were active since the previous call, which was `interval` ago. Its
+  // cost must not grow with the number of idle objects.
+  std::vector<Activity> (*find_active)(const AnyMachine& machine, Stamp now,
+                                       Duration interval) = nullptr;
+  // Returns nothing if this machine has no values of the object.
+  std::optional<Values> (*sample)(const AnyMachine& machine, Name object, Stamp now) = nullptr;
 };
 
 }  // namespace quorate::verb
@@ -100,6 +131,7 @@ struct ServiceInfo {
   std::vector<IncidentCount> (*incidents)(const AnyMachine& machine, Stamp now) =
       [](const AnyMachine&, Stamp) { return std::vector<IncidentCount>(); };
   IncidentTemplates incident_text = {};
+  ObjectCharts object_charts = {};
   // Returns the fences that a state machine remembers; null if the service stores none.
   // `fence_setting` tells an operator how to set their lifetime.
   FenceTotals (*fences)(const AnyMachine& machine) = nullptr;

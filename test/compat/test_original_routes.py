@@ -15,6 +15,7 @@ import redis
 
 from cluster import STEADY, Cluster
 from waiting import wait_until
+from workers import Worker
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 VALUES = ["1.50", "123456789012345678901234567890", "null", "false", "[]", '"12"', '""',
@@ -294,6 +295,18 @@ def test_the_locust_system_shows_its_hit_rate_in_per_cent(nodes):
                                                 abs=0.01)
 
 
+def test_the_locust_system_counts_the_cache_reads_of_the_leader(nodes):
+    def counts():
+        metrics = ok(nodes[0].get("/cache/metrics"))["metrics"]
+        return metrics["hits"], metrics["misses"]
+
+    post(nodes[0], "/cache", key="led", value=1)
+    hits, misses = counts()
+    assert [ok(nodes[0].get("/cache/led"))["source"] for _ in range(3)] == ["cache"] * 3
+    assert nodes[0].get("/cache/never-written").status_code == 404
+    assert counts() == (hits + 3, misses + 1)
+
+
 # ---- the test coordinator ------------------------------------------------------------------------
 
 class Coordinator:
@@ -334,7 +347,9 @@ def test_the_coordinator_runs_tasks_by_priority_and_never_a_cancelled_one(steady
         [low, high], [normal], [cancelled]]
     assert d.listed("status=cancelled&limit=1") == [cancelled], "it reads on after a full page"
     task = ok(d.client.get(f"/api/tasks/{high}"))
-    assert abs(datetime.datetime.fromisoformat(task.pop("started")).timestamp() - time.time()) < 600
+    times = [datetime.datetime.fromisoformat(task.pop(name)).timestamp()
+             for name in ("created", "started", "ended")]
+    assert times == sorted(times) and abs(times[0] - time.time()) < 600
     assert task == {"task_id": high, "status": "completed", "worker_id": "w", "type": "test",
                     "priority": 9, "result": {"ms": 12}, "execution_time_seconds": 1.5}
     results = ok(d.client.get("/task_results"))["results"]
@@ -349,6 +364,31 @@ def test_the_coordinator_runs_tasks_by_priority_and_never_a_cancelled_one(steady
     retried = [d.client.post("/api/tasks", json={"type": "a"}, headers={"Idempotency-Key": "k"})
                for _ in range(2)]
     assert d.listed("status=pending") == [ok(retried[0])["task_id"]] == [ok(retried[1])["task_id"]]
+
+
+def test_quorate_worker_runs_the_coordinators_tasks_with_a_command_and_no_others(steady, directory):
+    d = Coordinator(steady)
+    own = {"task_id": "own", "command": {"name": "benchmark"}, "priority": 9}
+    post(d.client, "/api/tasks", **own)
+    d.submit(task_id="plain", priority=8)
+    commands = [d.submit(command='test "$A $PWD" = "b /"', folder="/", environment={"A": "b"},
+                         **fields) for fields in (
+        {"task_id": "named"}, {"priority": 2}, {"requirements": {"hardware": ["linux"]}},
+        {"file": "model.bin", "format": "json", "config": {"a": 1}})]
+    worker = Worker(steady, directory, "shell").start()
+    try:
+        wait_until(lambda: len(ok(d.client.get("/task_results"))["results"]) >= len(commands))
+        assert [(each["task_id"], each["status"], each.get("error")) for each in
+                ok(d.client.get("/task_results"))["results"]] == [
+            (task, "completed", None) for task in commands]
+        assert "has no command" in ok(d.client.get("/api/tasks/plain"))["why"]
+        retry = post(d.client, "/v1/runs/tasks/retry", tasks=[3])["run"]
+        wait_until(lambda: ok(d.client.get(f"/v1/runs/{retry}"))["outcome"] == "passed")
+        post(d.client, "/api/workers/register", worker_id="w")
+        [task] = post(d.client, "/v1/workers/w/take", number=1)["tasks"]
+        assert json.loads(task["payload"]) == own
+    finally:
+        worker.kill()
 
 
 def test_the_coordinator_gives_a_drained_worker_no_task(steady):
@@ -377,7 +417,8 @@ def test_the_coordinator_copies_only_valid_fields_of_a_payload(steady):
          tasks=[{"name": str(at), "payload": each} for at, each in enumerate(payloads)])
     tasks = ok(d.client.get("/api/tasks"))["tasks"]
     assert {task.pop("status") for task in tasks} == {"pending"}
-    assert [{name: task[name] for name in task if name != "why"} for task in tasks] == [
+    assert [{name: task[name] for name in task if name not in ("why", "created")}
+            for task in tasks] == [
         {"task_id": "first", "type": "test", "sizes": [1, {"a": "}"}]},
         {"task_id": "0", "kept": 1.5}, {"task_id": "1"}, {"task_id": "2"}, {"task_id": "3"}]
 

@@ -481,6 +481,7 @@ void document_route(const verb::VerbInfo& info, BoundRoute& route) {
   }
   route.doc.pattern = route.owned_strings.emplace_back(http.pattern);
   route.doc.group = kKvDocsHeading;
+  route.doc.is_read_only_post = info.is_query && route.doc.method == Method::kPost;
   route.doc.is_administrative = info.is_administrative();
   route.doc.is_destructive = info.is_destructive();
   route.doc.summary = route.owned_strings.emplace_back(verb.text)
@@ -559,6 +560,7 @@ void bind_kv(const KvDependencies& dependencies, Router& router) {
     if (definition.verb != nullptr) {
       document_route(*definition.verb, *route);
     }
+    route->doc.service = state::ServiceId::kKv;
     router.add(route->doc, [route](const Request& request, const Responder& responder) {
       if (const Status status = serve(route, request, responder); !status.ok()) {
         responder.fail(status);

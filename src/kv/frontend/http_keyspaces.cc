@@ -478,7 +478,8 @@ constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
 
 void bind_keyspaces(kv::Keyspaces& keyspaces, kv::Api& api, Router& router) {
   add_routes(kKeyspaceRoutes,
-             std::make_shared<const KeyspaceHandlers>(KeyspaceHandlers{keyspaces, api}), router);
+             std::make_shared<const KeyspaceHandlers>(KeyspaceHandlers{keyspaces, api}),
+             state::ServiceId::kKv, router);
 }
 
 }  // namespace quorate::http

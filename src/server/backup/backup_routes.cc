@@ -345,7 +345,7 @@ constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
 }  // namespace
 
 void bind_backups(Backups& backups, http::Router& router) {
-  http::add_routes(kBackupRoutes, &backups, router);
+  http::add_routes(kBackupRoutes, &backups, state::ServiceId::kNode, router);
 }
 
 }  // namespace quorate::server

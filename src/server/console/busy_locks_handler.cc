@@ -53,7 +53,8 @@ constexpr http::RouteDoc kRouteDoc = {
         R"("holders":[{"owner":"worker-7","mode":"exclusive",)"
         R"("count":1,"token":17,"since_ms":1700000000000,"lease_ms":20000}],)"
         R"("waiters":[{"owner":"worker-8","mode":"exclusive","since_ms":1700000000500}]}]})",
-    .exports_data = true};
+    .exports_data = true,
+    .service = state::ServiceId::kLock};
 
 // Reads the locks of one domain directly from the local state machine.
 class LockReader {

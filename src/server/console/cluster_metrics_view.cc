@@ -2,6 +2,7 @@
 #include "server/console/cluster_metrics_view.h"
 
 #include <algorithm>
+#include <optional>
 #include <utility>
 
 #include "server/all_services.h"
@@ -10,6 +11,8 @@
 namespace quorate::server {
 
 using http::JsonWriter;
+
+using state::ServiceId;
 
 namespace {
 
@@ -82,6 +85,13 @@ void TrafficHistory::write(const ServiceNames& services, int64_t after, JsonWrit
       json.key(label).begin_object();
       write_series("rate", *ring, after, {service, &TrafficPoint::requests}, json);
       write_series("p99", *ring, after, {service, &TrafficPoint::p99_micros}, json);
+      const auto has_hits = [index = static_cast<size_t>(service)](const HistoryPoint& point) {
+        return point.services[index].hits != TrafficPoint::kNone;
+      };
+      if (std::ranges::any_of(ring->points, has_hits)) {
+        write_series("hits", *ring, after, {service, &TrafficPoint::hits}, json);
+        write_series("misses", *ring, after, {service, &TrafficPoint::misses}, json);
+      }
       json.end_object();
     }
     json.end_object().end_object();
@@ -108,8 +118,6 @@ void TrafficHistory::write_series(std::string_view name, const Ring& ring, int64
   }
   json.end_array();
 }
-
-using state::ServiceId;
 
 namespace {
 
@@ -177,6 +185,33 @@ void put_node_counts(const std::string& path, const NodeSample& sample, ConsoleV
   }
 }
 
+std::optional<uint64_t> count_in(const ServiceSample& sample, std::string_view name) {
+  for (const auto& [each, count] : sample.counts) {
+    if (each == name) {
+      return count;
+    }
+  }
+  return std::nullopt;
+}
+
+// Adds the hits and misses between two samples of one process.
+void add_reads(const NodeSample& earlier, const NodeSample& later, TrafficPoints& points) {
+  for (const ServiceSample& after : later.services) {
+    const auto before = std::ranges::find(earlier.services, after.service, &ServiceSample::service);
+    if (before == earlier.services.end() || !count_in(after, "hits").has_value()) {
+      continue;
+    }
+    const auto add_increase = [&](std::string_view name, uint32_t& sum) {
+      const uint64_t now = count_in(after, name).value_or(0);
+      const uint64_t increase = now - std::min(now, count_in(*before, name).value_or(now));
+      sum = (sum == TrafficPoint::kNone ? 0 : sum) + static_cast<uint32_t>(increase);
+    };
+    TrafficPoint& point = points[static_cast<size_t>(after.service)];
+    add_increase("hits", point.hits);
+    add_increase("misses", point.misses);
+  }
+}
+
 void put_latency(const std::string& path, const Histogram& latency, ConsoleValues& values) {
   const auto quantile_micros = [&latency](uint32_t quantile_ppm) {
     return latency.count() == 0 ? "null" : std::to_string(latency.quantile(quantile_ppm) / 1'000);
@@ -216,6 +251,10 @@ struct GridCell {
 
 void ClusterMetricsView::add_sample(NodeSample sample, Instant now) {
   const NodeId node = sample.node;
+  if (const NodeSample* const previous = latest_sample(node);
+      previous != nullptr && previous->started_at == sample.started_at) {
+    add_reads(*previous, sample, new_reads_);
+  }
   nodes_[node] = {std::move(sample), now};
 }
 
@@ -246,7 +285,7 @@ Histogram ClusterMetricsView::latency_of(ServiceId service) const {
 }
 
 TrafficPoints ClusterMetricsView::traffic() const {
-  TrafficPoints points;
+  TrafficPoints points = last_reads_;
   const auto add = [&points](ServiceId service, uint64_t requests) {
     uint32_t& sum = points[static_cast<size_t>(service)].requests;
     sum = (sum == TrafficPoint::kNone ? 0 : sum) + static_cast<uint32_t>(requests);
@@ -341,6 +380,11 @@ void ClusterMetricsView::put_services(ConsoleValues& values) const {
     const ServiceId service = info.id;
     const std::string path = "services." + std::string(console_name(service)) + ".";
     values[path + "rate"] = rate(service);
+    if (const TrafficPoint& point = traffic[static_cast<size_t>(service)];
+        point.hits != TrafficPoint::kNone) {
+      values[path + "new_hits"] = std::to_string(point.hits);
+      values[path + "new_misses"] = std::to_string(point.misses);
+    }
     put_latency(path, latency_of(service), values);
     for (const auto& [id, node] : nodes_) {
       for (const ServiceSample& sample : node.sample.services) {

@@ -33,6 +33,9 @@ struct TrafficPoint {
 
   uint32_t requests = kNone;
   uint32_t p99_micros = kNone;  // kNone if nothing was measured
+  // The reads of the cache, or the key lookups of Redis commands. Only a second has them.
+  uint32_t hits = kNone;
+  uint32_t misses = kNone;
 };
 
 // The request rate and p99 latency of each service at one time, indexed by ServiceId. The entry of
@@ -50,7 +53,8 @@ class TrafficHistory {
   // (Unix time) increases from call to call.
   void add(int64_t second, const TrafficPoints& points);
   // Writes the points that are newer than `after`. Missing points are null. The format is
-  // {"seconds":{"step","end","services":{name:{"rate","p99"}}}, "minutes":...}.
+  // {"seconds":{"step","end","services":{name:{"rate","p99"}}}, "minutes":...}. A service also has
+  // "hits" and "misses" if any of its points has them.
   void write(const ServiceNames& services, int64_t after, http::JsonWriter& json) const;
 
  private:
@@ -96,6 +100,8 @@ class ClusterMetricsView {
   static constexpr size_t kCellsMax = 120;
 
   void add_sample(NodeSample sample, Instant now);
+  // Must be called once a second. traffic() then has the hits and misses since the last call.
+  void end_second() { last_reads_ = std::exchange(new_reads_, {}); }
   // Removes nodes that have sent no sample for a while, because their numbers would be outdated.
   void remove_stale_samples(Instant now);
   // Returns the node's latest sample, or null if there is no recent one.
@@ -128,6 +134,8 @@ class ClusterMetricsView {
   [[nodiscard]] Histogram latency_of(state::ServiceId service) const;
 
   std::map<NodeId, ReceivedSample> nodes_;
+  TrafficPoints new_reads_;  // only `hits` and `misses` are used, also in last_reads_
+  TrafficPoints last_reads_;
 };
 
 }  // namespace quorate::server

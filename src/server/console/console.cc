@@ -50,6 +50,7 @@ Console::Console(const NodeMetricsSampler::Dependencies& deps, env::Timer& timer
       sampler_(deps),
       live_feed_(feed_contents_),
       busy_locks_(deps.node, admin, services),
+      objects_(deps.node),
       prompt_(timer) {
   feed_contents_.node = deps.node.id();
   deps_.node.dispatcher().set_query_handler(
@@ -60,6 +61,7 @@ Console::Console(const NodeMetricsSampler::Dependencies& deps, env::Timer& timer
 void Console::bind(http::Router& router) {
   live_feed_.bind(router);
   busy_locks_.bind(router);
+  objects_.bind(router);
   prompt_.bind(router);
   router.add(kSlowLogRoute, [this](const http::Request& request, const http::Responder& responder) {
     if (const Status status = http::check_query(request, kSlowLogRoute.parameters); !status.ok()) {
@@ -113,6 +115,7 @@ void Console::run_at(Duration offset, void (Console::*step)()) {
 
 void Console::take_sample() {
   sampler_.collect();
+  objects_.find_active_objects(deps_.clock.wall().millis() / 1'000);
   handle_sample(sampler_.sample());
   run_at(kRequestTimeOffset, &Console::request_samples);
 }
@@ -120,6 +123,7 @@ void Console::take_sample() {
 void Console::request_samples() {
   run_at(kPublishTimeOffset, &Console::publish);
   const int64_t second = deps_.clock.wall().millis() / 1'000;
+  objects_.poll(second, peers_);
   if (peers_.size() > kFastPollPeersMax && !live_feed_.has_subscribers() &&
       second % kSlowPollSeconds != 0) {
     return;
@@ -140,6 +144,9 @@ void Console::request_samples() {
 std::string Console::handle_peer_request(std::string_view request) const {
   if (request.starts_with(static_cast<char>(kLocksRequestTag))) {
     return busy_locks_.handle_peer_request(request);
+  }
+  if (request.starts_with(static_cast<char>(kObjectsRequestTag))) {
+    return objects_.handle_peer_request(request);
   }
   if (request.starts_with(static_cast<char>(kTransferRequestTag))) {
     return handle_transfer_request(deps_.node, request);
@@ -204,6 +211,7 @@ void Console::handle_sample(NodeSample sample) {
 
 void Console::publish() {
   view_.remove_stale_samples(deps_.clock.now());
+  view_.end_second();
   const http::ClusterStatus status = admin_.status();
   feed_contents_.cluster_id = status.identity;
   peers_ = live_peers(status);

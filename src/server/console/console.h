@@ -22,6 +22,7 @@
 #include "server/console/cluster_metrics_view.h"
 #include "server/console/event_detector.h"
 #include "server/console/live_feed.h"
+#include "server/console/object_monitor.h"
 #include "server/console/redis_prompt.h"
 #include "server/console/sample.h"
 #include "server/console/sampler.h"
@@ -78,6 +79,7 @@ class Console {
   LiveFeed::FeedContents feed_contents_;
   LiveFeed live_feed_;
   BusyLocksHandler busy_locks_;
+  ObjectMonitor objects_;
   RedisPrompt prompt_;
   std::function<std::string(std::string_view)> redis_handler_;
   std::map<uint8_t, std::function<std::string(std::string_view)>> handlers_;

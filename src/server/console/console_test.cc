@@ -31,20 +31,15 @@ TEST(meter, commands_are_classified_by_service_and_by_whether_they_block) {
 
 TEST(meter, reports_requests_per_second_and_the_latency_of_the_last_ten_seconds) {
   Metrics metrics;
-  Histogram& gets = metrics.histogram("quorate_http_request_seconds", "", MetricUnit::kNanos,
-                                      {{"route", "GET /v1/kv/{key...}"}});
-  Histogram& waits = metrics.histogram("quorate_http_request_seconds", "", MetricUnit::kNanos,
-                                       {{"route", "POST /v1/locks/{name...}/acquire"}});
-  Histogram& others = metrics.histogram("quorate_http_request_seconds", "", MetricUnit::kNanos,
-                                        {{"route", "GET /cluster/status"}});
-  http::Router router;
-  router.add({http::Method::kGet, "/v1/kv/{key...}", "Keys and values"}, nullptr);
-  router.add(http::as_blocking({http::Method::kPost, "/v1/locks/{name...}/acquire", "Locks"}),
-             nullptr);
-  router.add({http::Method::kGet, "/cluster/status", "Cluster"}, nullptr);
+  const auto latency_of = [&metrics](const Labels& labels) -> Histogram& {
+    return metrics.histogram("quorate_http_request_seconds", "", MetricUnit::kNanos, labels);
+  };
+  Histogram& gets = latency_of({{"route", "GET /a"}, {"service", "kv"}, {"kind", "read"}});
+  Histogram& waits = latency_of({{"route", "POST /b"}, {"service", "lock"}, {"kind", "blocking"}});
+  Histogram& others = latency_of({{"route", "GET /cluster/status"}});
   gets.record_many(9'000'000, 1'000);
   others.record_many(9'000'000, 1'000);
-  TrafficMeter meter(metrics, router);
+  TrafficMeter meter(metrics);
   EXPECT_EQ(meter.collect(instant_at(0))[0].requests, 0u) << "there is nothing to compare with";
   gets.record_many(1'000'000, 300);
   waits.record(Duration::seconds(20));
@@ -144,6 +139,29 @@ TEST(cluster_view, sums_the_samples_of_all_nodes) {
   view.add_sample(sample_of(2, 100, 8'000'000), instant_at(5));
   view.remove_stale_samples(instant_at(5));
   EXPECT_EQ(view.values(status)["services.keys.rate"], "100") << "node 1 was not heard for long";
+}
+
+TEST(cluster_view, counts_each_cache_read_once_although_nodes_restart_or_miss_a_sample) {
+  ClusterMetricsView view;
+  const auto add = [&view](uint32_t node, int64_t started_at, uint64_t hits) {
+    NodeSample sample = sample_of(node, 0, 1);
+    sample.started_at = Stamp::from_millis(started_at);
+    sample.services.push_back({ServiceId::kCache, 0, {}, {{"hits", hits}, {"misses", 7}}});
+    view.add_sample(std::move(sample), instant_at(0));
+  };
+  const auto end_second = [&view] {
+    view.end_second();
+    return view.traffic()[static_cast<size_t>(ServiceId::kCache)].hits;
+  };
+  add(1, 1, 1'000);
+  add(2, 1, 10);
+  EXPECT_EQ(end_second(), TrafficPoint::kNone);
+  add(1, 1, 1'005);
+  add(2, 1, 12);
+  EXPECT_EQ(end_second(), 7u);
+  add(1, 1, 1'006);
+  add(2, 2, 100);
+  EXPECT_EQ(end_second(), 1u);
 }
 
 TEST(cluster_view, the_dashboard_aggregates_many_raft_groups_into_a_bounded_number_of_cells) {

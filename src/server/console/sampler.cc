@@ -37,6 +37,19 @@ std::string_view label_of(std::string_view labels, std::string_view name) {
   return rest.substr(0, rest.find('"'));
 }
 
+std::optional<TrafficClass> classify_series(const Metrics::Series& series) {
+  if (series.name != kHttpLatencyMetric) {
+    return classify_command(label_of(series.labels, "command"));
+  }
+  const std::string_view name = label_of(series.labels, "service");
+  for (const verb::ServiceInfo& service : all_services()) {
+    if (service.name.singular == name) {
+      return TrafficClass{service.id, label_of(series.labels, "kind") == "blocking"};
+    }
+  }
+  return std::nullopt;
+}
+
 struct RequestTotals {
   uint64_t requests = 0;
   Histogram latency;
@@ -79,30 +92,6 @@ std::optional<TrafficClass> classify_command(std::string_view command) {
   return TrafficClass{ServiceId::kKv, spec != nullptr && (spec->flags & redis::kBlocking) != 0};
 }
 
-TrafficMeter::Routes TrafficMeter::routes_of(const http::Router& router) {
-  Routes routes;
-  for (const http::Router::Route& route : router.routes()) {
-    for (const verb::ServiceInfo& service : all_services()) {
-      if (service.name.title == route.doc.group) {
-        routes[std::string(name_of(route.doc.method)) + " " + std::string(route.doc.pattern)] = {
-            service.id, route.doc.may_block};
-      }
-    }
-  }
-  return routes;
-}
-
-std::optional<TrafficClass> TrafficMeter::classify_series(const Metrics::Series& series) const {
-  if (series.name != kHttpLatencyMetric) {
-    return classify_command(label_of(series.labels, "command"));
-  }
-  const auto route = routes_.find(label_of(series.labels, "route"));
-  if (route == routes_.end()) {
-    return std::nullopt;
-  }
-  return route->second;
-}
-
 void RecentHistogram::add_sample(const Histogram& total) {
   totals_.push_back(total);
   if (totals_.size() > kWindowSeconds + 1) {
@@ -118,9 +107,6 @@ Histogram RecentHistogram::recent() const {
 }
 
 std::vector<ServiceSample> TrafficMeter::collect(Instant now) {
-  if (routes_.empty()) {
-    routes_ = routes_of(router_);  // all routes exist once the node serves
-  }
   std::map<ServiceId, RequestTotals> totals;
   metrics_.for_each_series([&](const Metrics::Series& series) {
     const bool is_count = series.name == "quorate_resp_commands_total";
@@ -195,7 +181,7 @@ std::vector<std::string> overload_warnings(const node::Node& node,
 }
 
 NodeMetricsSampler::NodeMetricsSampler(const Dependencies& deps)
-    : deps_(deps), started_at_(deps.clock.wall()), meter_(deps.metrics, deps.router) {
+    : deps_(deps), started_at_(deps.clock.wall()), meter_(deps.metrics) {
   sample_.node = deps.node.id();
   sample_.version = deps.version;
 }
@@ -276,6 +262,11 @@ void NodeMetricsSampler::sample_node_counts() {
                       context.subscribers.topic_count(redis::SubscriptionKind::kChannel));
   counts.emplace_back("redis_hits", context.lookups.hits);
   counts.emplace_back("redis_misses", context.lookups.misses);
+  // Under these names, the lookups get a history.
+  auto& key_counts =
+      find_or_add_row(sample_.services, &ServiceSample::service, ServiceId::kKv).counts;
+  key_counts.emplace_back("hits", context.lookups.hits);
+  key_counts.emplace_back("misses", context.lookups.misses);
 }
 
 void NodeMetricsSampler::sample_lags() {

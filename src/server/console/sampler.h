@@ -18,7 +18,6 @@
 #include "base/metrics.h"
 #include "base/time.h"
 #include "env/clock.h"
-#include "http/router.h"
 #include "node/node.h"
 #include "os/disk.h"
 #include "server/console/event_detector.h"
@@ -55,9 +54,8 @@ class RecentHistogram {
 // TrafficMeter derives the request rate and latency of each service from the frontends' metrics.
 class TrafficMeter {
  public:
-  // `metrics` and `router` must outlive the TrafficMeter.
-  TrafficMeter(const Metrics& metrics, const http::Router& router)
-      : metrics_(metrics), router_(router) {}
+  // `metrics` must outlive the TrafficMeter.
+  explicit TrafficMeter(const Metrics& metrics) : metrics_(metrics) {}
 
   // Must be called once a second. Returns requests and latency of each service.
   [[nodiscard]] std::vector<ServiceSample> collect(Instant now);
@@ -68,15 +66,7 @@ class TrafficMeter {
     RecentHistogram latency;
   };
 
-  // Says how each HTTP route is counted. The key is the `route` label of the HTTP metrics: the
-  // method and the path pattern.
-  using Routes = std::map<std::string, TrafficClass, std::less<>>;
-  [[nodiscard]] static Routes routes_of(const http::Router& router);
-  [[nodiscard]] std::optional<TrafficClass> classify_series(const Metrics::Series& series) const;
-
   const Metrics& metrics_;
-  const http::Router& router_;
-  Routes routes_;
   std::map<state::ServiceId, ServiceTraffic> services_;
   Instant sampled_at_;
 };
@@ -143,7 +133,6 @@ class NodeMetricsSampler {
     const LagMonitor& lag;
     const LongCommandMonitor& long_commands;
     const Metrics& metrics;
-    const http::Router& router;
     std::string_view version;
   };
   explicit NodeMetricsSampler(const Dependencies& deps);

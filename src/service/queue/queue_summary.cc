@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/queue/queue_summary.h"
 
+#include <algorithm>
+
 #include "base/assert.h"
 #include "verb/merge.h"
 
@@ -16,11 +18,37 @@ SummaryContribution contribution_of(const Queue& queue) {
           .remove_at = queue.is_unused() ? queue.record.remove_at : Stamp::never()};
 }
 
+uint64_t traffic_of(const MessageCounts& counts) {
+  return counts.produced + counts.delivered + counts.acknowledged;
+}
+
 }  // namespace
 
-void QueueSummary::update(Queue& queue) { set_contribution(queue, contribution_of(queue)); }
+void QueueSummary::update(Queue& queue) {
+  const uint64_t before = traffic_of(queue.summary_contribution.stats.counts);
+  if (const uint64_t now = traffic_of(queue.counts()); now > before) {
+    add_activity(queue.name, now - before);
+  }
+  set_contribution(queue, contribution_of(queue));
+}
 
-void QueueSummary::remove(Queue& queue) { set_contribution(queue, {}); }
+void QueueSummary::remove(Queue& queue) {
+  std::erase_if(activity_, [&queue](const Activity& each) { return each.queue == queue.name; });
+  set_contribution(queue, {});
+}
+
+// This is the Space-Saving algorithm of Metwally et al.: in a full list, a new queue replaces the
+// least active one and inherits its count. So no queue with more than 1 % of the messages is
+// missed.
+void QueueSummary::add_activity(std::string_view queue, uint64_t messages) {
+  auto entry = std::ranges::find(activity_, queue, &Activity::queue);
+  if (entry == activity_.end() && activity_.size() < kActiveQueuesMax) {
+    entry = activity_.emplace(entry);
+  } else if (entry == activity_.end()) {
+    entry = std::ranges::min_element(activity_, {}, &Activity::messages);
+  }
+  *entry = {queue, entry->messages + messages};
+}
 
 void QueueSummary::set_contribution(Queue& queue, const SummaryContribution& contribution) {
   const SummaryContribution previous = std::exchange(queue.summary_contribution, contribution);

@@ -1262,6 +1262,7 @@ Status State::restore_end() {
     queue.is_changed = false;
     summary_.update(queue);
   }
+  (void)summary_.drain_activity();  // the messages of a snapshot are not recent
   return status;
 }
 

@@ -952,6 +952,18 @@ Answer State::answer(const Heartbeat& query) const {
   return heartbeat_result;
 }
 
+std::vector<PoolScopedName> State::running_jobs() const {
+  std::vector<PoolScopedName> jobs;
+  for (const auto& [worker_key, names] : jobs_by_worker_) {
+    ParsedTableKey worker;
+    (void)parse_key(worker_key, worker);
+    for (const std::string& name : names) {
+      jobs.push_back({worker.scoped_name.pool, name});
+    }
+  }
+  return jobs;
+}
+
 Answer State::answer(const Stats&) const {
   JobStats stats = stats_;
   if (const auto totals = table_.find(totals_key())) {

@@ -55,6 +55,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // String views in the answer are valid until the next apply(). REQUIRES: the query passed
   // check().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
+  // Returns the jobs that a worker is running. The views are valid until the next apply().
+  [[nodiscard]] std::vector<PoolScopedName> running_jobs() const;
   // Returns the number of jobs of the pool that wait for a worker.
   [[nodiscard]] uint64_t ready_count(std::string_view pool) const;
   // A counter that increases when a job starts to wait for a worker. A change tells the node that a

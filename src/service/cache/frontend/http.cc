@@ -112,7 +112,7 @@ void add_former_delete_route(Router& router) {
 void bind_cache(const ServiceDependencies& dependencies, Router& router) {
   cache::Caches& caches = verb::api_of<cache::Verbs>(dependencies.services);
   add_routes(kRoutes, std::make_shared<RouteContext>(RouteContext{caches, dependencies.clock}),
-             router);
+             state::ServiceId::kCache, router);
   add_former_delete_route(router);
 }
 

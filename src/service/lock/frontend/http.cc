@@ -117,7 +117,7 @@ void bind_lock(const ServiceDependencies& dependencies, Router& router) {
              std::make_shared<LockRouteContext>(LockRouteContext{
                  api, dependencies.clock, verb::AnyApi(api),
                  std::make_shared<LockWatches>(api, dependencies.clock, dependencies.timer)}),
-             router);
+             state::ServiceId::kLock, router);
 }
 
 }  // namespace quorate::http

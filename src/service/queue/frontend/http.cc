@@ -78,7 +78,7 @@ constexpr RouteDefinition<RouteContext> kRoutes[] = {
 void bind_queue(const ServiceDependencies& dependencies, Router& router) {
   verb::Api<queue::State>& api = verb::api_of<queue::State>(dependencies.services);
   add_routes(kRoutes, std::make_shared<RouteContext>(RouteContext{api, dependencies.clock}),
-             router);
+             state::ServiceId::kQueue, router);
 }
 
 }  // namespace quorate::http

@@ -105,6 +105,52 @@ void report_jobs(const LeaderMachines& leader_machines, Metrics& metrics) {
   }
 }
 
+using verb::ObjectCharts;
+
+constexpr ObjectCharts::Line kJobLines[] = {{"rows_per_second"}, {"delay_ms"}, {"checkpoint_ms"}};
+
+// Returns nothing unless the job is running and has a checkpoint.
+std::optional<stream::Progress> checkpointed_progress(const AnyMachine& machine,
+                                                      ObjectCharts::Name object, Stamp now) {
+  const stream::Answer answer = machine_cast<stream::State>(&machine)->query(
+      stream::Info{.job = object.name, .pool = object.pool}, now);
+  const auto* const job = std::get_if<stream::JobDetails>(&answer);
+  if (job == nullptr || job->job_status.state != stream::JobState::kRunning ||
+      job->progress.checkpoint == 0) {
+    return std::nullopt;
+  }
+  return job->progress;
+}
+
+std::vector<ObjectCharts::Activity> find_active_jobs(const AnyMachine& machine, Stamp now,
+                                                     Duration interval) {
+  std::vector<ObjectCharts::Activity> active;
+  for (const auto& [pool, name] : machine_cast<stream::State>(&machine)->running_jobs()) {
+    if (const auto progress = checkpointed_progress(machine, {pool, name}, now)) {
+      const uint64_t rows =
+          progress->rows_per_second * static_cast<uint64_t>(interval.millis()) / 1'000;
+      // A job without rows counts as active too, because it may be stuck.
+      active.push_back({{pool, name}, rows + 1});
+    }
+  }
+  return active;
+}
+
+std::optional<ObjectCharts::Values> sample_job(const AnyMachine& machine, ObjectCharts::Name object,
+                                               Stamp now) {
+  const std::optional<stream::Progress> progress = checkpointed_progress(machine, object, now);
+  if (!progress.has_value()) {
+    return std::nullopt;
+  }
+  std::optional<uint64_t> delay_millis;
+  if (progress->event_time != Stamp()) {
+    delay_millis = (now - std::min(now, progress->event_time)).millis();
+  }
+  const auto checkpoint_millis = static_cast<uint64_t>(progress->load.checkpoint_time.millis());
+  return ObjectCharts::Values{
+      .by_line = {progress->rows_per_second, delay_millis, checkpoint_millis}};
+}
+
 }  // namespace
 
 ServiceInfo describe_stream() {
@@ -120,6 +166,7 @@ ServiceInfo describe_stream() {
              {"slow", stats.slow}},
             stats.failed};
   };
+  info.object_charts = {kJobLines, find_active_jobs, sample_job};
   info.incidents = failed_jobs;
   info.incident_text = {
       .kind = "job_failed", .is_failure = true, .singular = "Job {name} has failed"};

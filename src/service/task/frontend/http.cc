@@ -232,7 +232,7 @@ void bind_task(const ServiceDependencies& dependencies, Router& router) {
              std::make_shared<const RunStreamDependencies>(
                  RunStreamDependencies{verb::api_of<task::State>(dependencies.services),
                                        dependencies.clock, dependencies.timer}),
-             router);
+             state::ServiceId::kTask, router);
 }
 
 }  // namespace quorate::http
