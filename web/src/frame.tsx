@@ -6,7 +6,7 @@ import { useEffect, useState } from 'preact/hooks'
 import { logOut, session } from './api'
 import { duration, short } from './format'
 import { isBehind, nodesOf } from './health'
-import { allReads } from './hits'
+import { cacheHitRate } from './hits'
 import { copied, copy, open } from './keys'
 import { cluster, connected, heardAt, node, services } from './live'
 import { ActionDialog, action } from './parts/action'
@@ -30,7 +30,7 @@ const service = (name: string) => cluster.value?.services[name]
 const number = (value: number | null | undefined) => (value == null ? null : <span>{short(value || !cluster.value?.leaderless ? value : null)}</span>)
 const warning = (count: number, what: string, kind = 'warn') => (count ? <span class={kind}>{short(count)} {what}</span> : null)
 
-const hitRate = () => (service('cache')?.hits ? <span>{allReads.value.rate}</span> : null)
+const hitRate = () => (service('cache')?.hits ? <span>{cacheHitRate.value}</span> : null)
 
 /** Shown if the server has the service. */
 const serviceViews: Record<string, View> = {

@@ -1,47 +1,37 @@
 // SPDX-License-Identifier: Apache-2.0
-// How many reads of a cache were hits lately: its counters only tell about all time.
-import { effect, signal } from '@preact/signals'
-import { percent, unknown } from './format'
-import { cluster, sumOverNodes } from './live'
+// Hit rates, from the node's history of the hits and misses in each second.
+import { computed } from '@preact/signals'
+import { percent } from './format'
+import { cluster, seconds, sumOverNodes } from './live'
+import type { Points, Series } from './parts/series'
 
-interface Reads {
-  at: number
-  hits: number
-  misses: number
-}
-export interface Recent {
-  /** Of the reads, those that a node answered from its own memory. */
-  rate: string
-  perSecond: number | null
-}
-const recentMillis = 20_000
-export const noReads: Recent = { rate: unknown, perSecond: null }
+/** A hit rate covers this many seconds. */
+const recentSeconds = 20
 
-/** `looks`: those before, to which this one is added. Of all time as long as nothing has been read since. */
-export function recentReads(looks: Reads[], hits: number, misses: number): Recent {
-  const now = { at: Date.now(), hits, misses }
-  const known = looks.filter((look) => now.at - look.at < recentMillis && look.hits <= hits)
-  looks.splice(0, looks.length, ...known, now)
-  const first = known[0] ?? { at: now.at, hits, misses }
-  const [newHits, newReads] = [hits - first.hits, hits + misses - first.hits - first.misses]
-  return {
-    rate: newReads ? percent(newHits, newReads) : percent(hits, hits + misses),
-    perSecond: now.at > first.at ? (newReads * 1000) / (now.at - first.at) : null,
-  }
+/** The sum of the recent points, as of the one at `index`. */
+const recentSum = (points: Points, index = points.length - 1) =>
+  points.slice(Math.max(0, index + 1 - recentSeconds), index + 1).reduce<number>((sum, value) => sum + (value ?? 0), 0)
+
+/** Without recent reads, this is the rate since the nodes started. */
+function recentRate(service: string, allHits: number | null | undefined, allMisses: number | null | undefined): string {
+  const { hits = [], misses = [] } = seconds.value?.services[service] ?? {}
+  const reads = recentSum(hits) + recentSum(misses)
+  return reads ? percent(recentSum(hits), reads) : percent(allHits ?? 0, (allHits ?? 0) + (allMisses ?? 0))
 }
 
-/** Of all caches. */
-export const allReads = signal(noReads)
-const looks: Reads[] = []
-effect(() => {
-  const cache = cluster.value?.services.cache
-  if (cache) allReads.value = recentReads(looks, cache.hits ?? 0, cache.misses ?? 0)
-})
+/** The share of the reads of all cache regions that a node has answered from its own memory. */
+export const cacheHitRate = computed(() => recentRate('cache', cluster.value?.services.cache?.hits, cluster.value?.services.cache?.misses))
 
 /** The share of the keys that Redis commands have looked up and found. */
-export const redisReads = signal(noReads)
-const redisLooks: Reads[] = []
-effect(() => {
+export const redisHitRate = computed(() => {
   const now = cluster.value
-  if (now) redisReads.value = recentReads(redisLooks, sumOverNodes(now, 'redis_hits') ?? 0, sumOverNodes(now, 'redis_misses') ?? 0)
+  return recentRate('keys', now && sumOverNodes(now, 'redis_hits'), now && sumOverNodes(now, 'redis_misses'))
+})
+
+/** The hit rate of all cache regions in per cent, and their reads per second. */
+export const cacheSeries = computed<Series<'percent' | 'reads'>>(() => {
+  const { hits = [], misses = [] } = seconds.value?.services.cache ?? {}
+  const reads = hits.map((value, i) => (value === null ? null : value + (misses[i] ?? 0)))
+  const share = reads.map((_, i) => (recentSum(reads, i) ? (100 * recentSum(hits, i)) / recentSum(reads, i) : null))
+  return { end: seconds.value?.end ?? 0, step: 1, points: { percent: share, reads } }
 })

@@ -74,6 +74,9 @@ type Points = (number | null)[]
 interface Line {
   rate: Points
   p99: Points
+  /** Only the seconds of the keys and of the cache have these. */
+  hits?: Points
+  misses?: Points
 }
 export interface Span {
   step: number
@@ -140,8 +143,8 @@ function joined(before: Span | null, after: Span, kept: number): Span {
   for (const [name, line] of Object.entries(after.services)) {
     const old = before.services[name]
     const missing = Math.min(kept, Math.max(0, (after.end - before.end) / after.step - line.rate.length))
-    const join = (a: Points = [], b: Points) => [...a, ...Array(missing).fill(null), ...b].slice(-kept)
-    services[name] = { rate: join(old?.rate, line.rate), p99: join(old?.p99, line.p99) }
+    const join = (of: keyof Line) => [...(old?.[of] ?? []), ...Array(missing).fill(null), ...(line[of] ?? line.rate.map(() => null))].slice(-kept)
+    services[name] = { rate: join('rate'), p99: join('p99'), ...((line.hits ?? old?.hits) && { hits: join('hits'), misses: join('misses') }) }
   }
   return { ...after, services }
 }
@@ -171,6 +174,7 @@ function addPoint(at: number, now: Cluster) {
   const point = (service: Service | undefined): Line => ({
     rate: [service?.rate ?? null],
     p99: [service?.p99 ?? null],
+    ...(service?.new_hits != null && { hits: [service.new_hits], misses: [service.new_misses ?? 0] }),
   })
   const services: Record<string, Line> = { all: point(now.all) }
   for (const [name, service] of Object.entries(now.services)) services[name] = point(service)

@@ -37,7 +37,7 @@ export const encodeCommand = (words: (string | Uint8Array)[]): BlobPart[] => [
   }),
 ]
 
-const textOf = (reply: Reply) => ('text' in reply ? reply.text : reply.kind === 'bulk' ? decoder.decode(reply.bytes) : null)
+export const textOf = (reply: Reply) => ('text' in reply ? reply.text : reply.kind === 'bulk' ? decoder.decode(reply.bytes) : null)
 
 /** Runs a command that returns a list of records, such as XINFO GROUPS. */
 export async function readRecords(words: (string | Uint8Array)[], keyspace: string, signal: AbortSignal): Promise<Record<string, string | null>[]> {

@@ -112,10 +112,11 @@ test('the first minute of a node that has just started is one point of its histo
 })
 
 test('the hit rate of the caches is that of the last seconds, not of all time', async () => {
-  const reads = (hits, misses) => ({ 'services.cache.hits': hits, 'services.cache.misses': misses, 'services.cache.entries': 9 })
+  const counts = { 'services.cache.hits': 500, 'services.cache.misses': 500, 'services.cache.entries': 9 }
+  const cache = { rate: [0], p99: [null], hits: [50], misses: [0] }
   await withLive('/', (snapshot) => ({
-    snapshot: { ...snapshot, values: { ...snapshot.values, ...reads(500, 500) } },
-    changes: { second: snapshot.second + 1, values: reads(575, 525) },
+    snapshot: { ...snapshot, values: { ...snapshot.values, ...counts }, history: { ...snapshot.history, seconds: { step: 1, end: snapshot.second, services: { cache } } } },
+    changes: { second: snapshot.second + 1, values: { 'services.cache.new_hits': 25, 'services.cache.new_misses': 25 } },
   }), async () => {
     await page.locator('nav li', { hasText: 'Cache' }).getByText('75.0 %').first().waitFor()
     await page.locator('.services tr', { hasText: 'Cache' }).getByText('75.0 % hits, 9 entries').waitFor()
@@ -395,6 +396,26 @@ test('queues: a message is sent, found and read whole, and the charts show it', 
   clearInterval(sending)
 })
 
+test('queues: the charts start with the history of the node, and have a scale and distinct times', async () => {
+  await node.ask('/v1/queues/unused', { method: 'PUT', json: { lease: '1m' } })
+  await open('/ui/queues/unused')
+  const note = page.getByText('These charts start with this page.')
+  await note.waitFor()
+  const times = page.locator('.charts .times').first().locator('span')
+  assert.equal(new Set(await times.allInnerTexts()).size, 3)
+  const noon = 1_766_404_800
+  const points = Array(901).fill(700)
+  await page.route('**/cluster/history*', (route) => route.fulfill({ json: { step: 2, end: noon, points: { ready: points, in_flight: [], produced: points, acknowledged: [] } } }))
+  await page.evaluate(() => {
+    globalThis.labels = new Set()
+    CanvasRenderingContext2D.prototype.fillText = (text) => globalThis.labels.add(text)
+  })
+  await note.waitFor({ state: 'hidden' })
+  assert.equal(await times.first().innerText(), await page.evaluate((at) => new Date(1000 * at).toTimeString().slice(0, 5), noon - 1800))
+  await eventually(() => page.evaluate(() => globalThis.labels.has('600') && globalThis.labels.has('200')))
+  await page.unrouteAll({ behavior: 'wait' })
+})
+
 test('queues: each partition is shown with its leader', async () => {
   const queue = '/v1/queues/orders'
   await node.ask(queue, { method: 'PUT', json: { partitions: 3 } })
@@ -420,7 +441,8 @@ test('cache: hit rates and states, by region and node', async () => {
   // The node that leads the group has the value anyway, the others keep a copy.
   // Keep reading, because a cached copy may expire on a busy machine.
   const reading = setInterval(() => cluster.nodes.forEach((each) => fetch(`${each.url}/v1/caches/default/theme`).catch(() => {})), 100).unref()
-  await page.getByText(/^[\d.]+ % of the reads are answered from a node’s own memory\.$/).waitFor()
+  await page.getByText(/^Since the nodes started, they have answered [\d.]+ % of the reads from their own memory\.$/).waitFor()
+  await page.getByRole('figure', { name: /^Hit rate over 20 seconds: [\d.]+ %$/ }).waitFor()
   await row('default').getByText('100 % shared').waitFor()
   clearInterval(reading)
   await row('default').getByRole('link').click()

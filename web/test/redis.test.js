@@ -39,6 +39,9 @@ test('the hit rate and the clients of all nodes are shown', async () => {
     await shows(fact('Hit rate'), '75.0 %')
     await shows(fact('Connected clients'), '1')
     await shows(fact('Blocked clients'), '1')
+    const clients = page.getByRole('table', { name: 'Clients' }).locator('tbody tr')
+    await clients.filter({ hasText: 'BLPOP' }).getByText('blocked').waitFor()
+    assert.equal(await clients.count(), 1, 'the connection of the page is left out')
   } finally {
     waiter.kill()
   }

@@ -49,12 +49,14 @@ function thinned(points: Points, end: number, step: number, length: number): uPl
 
 type Size = { width: number; height: number }
 
+/** The share of a chart's height that its line may use. Above it are the top label and, in a large chart, the text of marks. */
+const usedShare = (plot: uPlot) => 1 - (plot.height > 100 ? 26 : 16) / Math.max(plot.height, 32)
+
 function options(size: Size, label: (value: number) => string, onCursor: (index: number | null) => void): uPlot.Options {
   const each = (plot: uPlot, draw: (ctx: CanvasRenderingContext2D, value: number, y: number, right: number) => void) => {
     const { ctx, bbox } = plot
-    if (!plot.data[1]?.some(Boolean)) return
-    // Above, there is the text of marks.
-    const highest = plot.scales.y!.max! * (1 - (plot.height > 100 ? 26 / plot.height : 0.03))
+    if (!plot.data[1]?.some((value) => value != null)) return
+    const highest = plot.scales.y!.max! * usedShare(plot)
     const step = gridStep(highest)
     ctx.save()
     for (let value = step; value < highest; value += step) {
@@ -71,9 +73,9 @@ function options(size: Size, label: (value: number) => string, onCursor: (index:
       ctx.lineTo(right, y)
       ctx.stroke()
     })
-  // The labels cover the oldest points rather than the newest. A small chart has no room for them.
+  // The labels cover the oldest points rather than the newest.
   const drawLabels = (plot: uPlot) =>
-    plot.height > 100 && each(plot, (ctx, value, y) => {
+    each(plot, (ctx, value, y) => {
       ctx.font = `${11 * devicePixelRatio}px Geist, sans-serif`
       ctx.textAlign = 'left'
       const width = ctx.measureText(label(value)).width + 4 * devicePixelRatio
@@ -87,7 +89,7 @@ function options(size: Size, label: (value: number) => string, onCursor: (index:
     padding: [0, 0, 0, 0],
     legend: { show: false },
     cursor: { y: false, points: { size: 6 }, drag: { setScale: false, x: false } },
-    scales: { y: { range: (_plot, _min, max) => [0, Math.max(max || 0, 1) * 1.12] } },
+    scales: { y: { range: (plot, _min, max) => [0, (Math.max(max || 0, 1) * 1.01) / usedShare(plot)] } },
     axes: [{ show: false }, { show: false }],
     series: [{}, { stroke: colour('--ink'), width: 1.25, fill: colour('--fill'), points: { show: false } }],
     hooks: {
@@ -121,6 +123,7 @@ export function Chart({ title, brief, points, end, step, length, marks, format, 
 
   const value = pointed == null ? now : (data[1]![pointed] as number | null)
   const times = [begin, begin + ((length - 1) * step) / 2, end]
+  const withSeconds = end - begin < 300
   return (
     <figure class="chart" aria-label={`${title}: ${text(format(now))}`}>
       <figcaption>
@@ -135,7 +138,7 @@ export function Chart({ title, brief, points, end, step, length, marks, format, 
       </div>
       <div class="times" aria-hidden="true">
         {times.map((time) => (
-          <span key={time}>{clock(time * 1000)}</span>
+          <span key={time}>{clock(time * 1000, withSeconds)}</span>
         ))}
       </div>
     </figure>

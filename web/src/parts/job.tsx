@@ -12,8 +12,9 @@ import { Nothing, Refused } from './empty'
 import { Fact } from './fact'
 import { useFetched } from './fetched'
 import { Flow } from './flow'
+import { History } from './history'
 import { Amount, Bad, Page, Section, Warn } from './page'
-import { extended, lineIn, type Series } from './series'
+import { extended, type Series } from './series'
 import { Sql } from './sql'
 
 export interface Job {
@@ -84,28 +85,32 @@ export const usualPool = 'default'
 export const idOf = (job: { name: string; pool: string }) => `${job.pool}\n${job.name}`
 const isActive = (job: Job) => job.state === 'running' || job.state === 'waiting'
 
-type Seen = Series<'rates' | 'delays' | 'checkpoints'>
+type Seen = Series<'rows_per_second' | 'delay_ms' | 'checkpoint_ms'>
 
 /** What any view has shown of the running jobs since the page was loaded. */
 const allSeen = new Map<string, Seen>()
 
 export function remember(jobs: Job[]) {
   for (const job of jobs.filter(({ state }) => state === 'running')) {
-    const values = { rates: job.checkpoint ? job.rows_per_second : null, delays: job.event_time_lag_ms, checkpoints: job.checkpoint_time_ms }
+    const values = { rows_per_second: job.checkpoint ? job.rows_per_second : null, delay_ms: job.event_time_lag_ms, checkpoint_ms: job.checkpoint_time_ms }
     allSeen.set(idOf(job), extended(allSeen.get(idOf(job)), every, values))
   }
 }
 
-function Charts({ seen }: { seen: Seen }) {
-  const delay = seen.points.delays.at(-1)
+function Charts({ job }: { job: Job }) {
+  const delay = job.event_time_lag_ms
   const time = (millis: number | null): Quantity => ((millis ?? 0) < 60_000 ? latency(millis && 1000 * millis) : [duration(millis), ''])
   const times = { format: time, label: (millis: number) => text(time(millis)) }
   return (
-    <div class="card charts low">
-      <Chart {...lineIn(seen, 'rates')} title="Rows read per second" brief="Rows/s" format={(value) => [count(value), '']} label={short} />
-      {delay != null && delay < delayMax && <Chart {...lineIn(seen, 'delays')} {...times} title="Delay of event time" brief="Delay" />}
-      <Chart {...lineIn(seen, 'checkpoints')} {...times} title="Duration of a checkpoint" brief="Checkpoint" />
-    </div>
+    <History object={{ service: 'stream', name: job.name, pool: job.pool }} seen={allSeen.get(idOf(job))!}>
+      {(line) => (
+        <>
+          <Chart {...line('rows_per_second')} title="Rows read per second" brief="Rows/s" format={(value) => [count(value), '']} label={short} />
+          {delay != null && delay < delayMax && <Chart {...line('delay_ms')} {...times} title="Delay of event time" brief="Delay" />}
+          <Chart {...line('checkpoint_ms')} {...times} title="Duration of a checkpoint" brief="Checkpoint" />
+        </>
+      )}
+    </History>
   )
 }
 
@@ -337,7 +342,7 @@ export function OneJob({ name, pool }: { name: string; pool: string }) {
         <>
           {job.error && <pre class="card error" tabIndex={0} aria-label="Last error">{job.error}</pre>}
           <Flow steps={steps} notes={holder ? { [holder]: 'holds the watermark' } : {}} slow={slow} blocked={isBlocked(job)} />
-          {running && <Charts seen={allSeen.get(idOf(job))!} />}
+          {running && <Charts job={job} />}
           <div class="columns thirds">
             {!job.runner && <Partitions all={running ? job.partitions : []} running={running} />}
             <Checkpoints job={job} />

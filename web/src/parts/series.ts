@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The history of numbers that the nodes keep none of: the page remembers what it has seen.
+// Numbers over time. If the node keeps no history of them, the page remembers what it has seen.
+import type { ChartProps } from './chart'
 
 export type Points = (number | null)[]
 export interface Series<Name extends string> {
@@ -28,7 +29,9 @@ export function extended<Name extends string>(before: Series<Name> | undefined, 
   return { end, step, points }
 }
 
-/** What a Chart needs to draw one of its lines. */
-export function lineIn<Name extends string>({ end, step, points }: Series<Name>, name: Name) {
+/** The properties of a Chart that describe its line. */
+export type Line = Pick<ChartProps, 'end' | 'step' | 'length' | 'marks' | 'points' | 'now'>
+
+export function lineIn<Name extends string>({ end, step, points }: Series<Name>, name: Name): Line {
   return { end, step, length: Math.max(30, points[name].length), marks: [], points: points[name], now: points[name].at(-1) ?? null }
 }

@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-import { useMemo, useRef } from 'preact/hooks'
+import { useRef } from 'preact/hooks'
 import { ask } from '../api'
-import { bytes, count, duration, percent, plural, quoted, text } from '../format'
-import { allReads, noReads, recentReads, type Recent } from '../hits'
+import { bytes, count, duration, percent, plural, quoted, short, text, unknown } from '../format'
+import { cacheSeries } from '../hits'
 import { cluster } from '../live'
+import { Chart } from '../parts/chart'
 import { Nothing, Refused } from '../parts/empty'
 import { Fact } from '../parts/fact'
 import { useFetched } from '../parts/fetched'
 import { Page, Section, Warn } from '../parts/page'
+import { lineIn } from '../parts/series'
 import { Table } from '../parts/table'
 import { link, route } from '../router'
 
@@ -50,17 +52,11 @@ export default function Caches() {
 }
 
 const sum = (usages: Usage[], name: Exclude<keyof Usage, 'node'>) => usages.reduce((all, usage) => all + (usage[name] ?? 0), 0)
-const hasBeenUsed = ({ nodes }: Info) => sum(nodes, 'hits') + sum(nodes, 'misses') + sum(nodes, 'entries') > 0
-
-/** By `name`. */
-function useRecent(now: { name: string; usages: Usage[] }[]): (name: string) => Recent {
-  const looks = useRef(new Map<string, Parameters<typeof recentReads>[0]>())
-  const recent = useMemo(() => {
-    for (const { name } of now) if (!looks.current.has(name)) looks.current.set(name, [])
-    return new Map(now.map(({ name, usages }) => [name, recentReads(looks.current.get(name)!, sum(usages, 'hits'), sum(usages, 'misses'))]))
-  }, [now])
-  return (name) => recent.get(name) ?? noReads
-}
+const readsOf = (usages: Usage[]) => sum(usages, 'hits') + sum(usages, 'misses')
+const hitRateOf = (usages: Usage[]) => percent(sum(usages, 'hits'), readsOf(usages))
+const hasBeenUsed = ({ nodes }: Info) => readsOf(nodes) + sum(nodes, 'entries') > 0
+const summaryOf = (usages: Usage[]) =>
+  readsOf(usages) ? `Since the nodes started, they have answered ${hitRateOf(usages)} of the reads from their own memory.` : 'No value has been read yet.'
 
 async function regionsOf(signal: AbortSignal): Promise<Region[]> {
   const { keyspaces } = await ask<{ keyspaces: { name: string; database?: number }[] }>('/v1/keyspaces', { query: { limit: regionsMax }, signal })
@@ -86,19 +82,28 @@ function States({ of: usages }: { of: Usage[] }) {
   )
 }
 
+function Charts() {
+  const series = cacheSeries.value
+  return (
+    <div class="card charts">
+      <Chart {...lineIn(series, 'percent')} title="Hit rate over 20 seconds" brief="Hit rate" format={(value) => (value === null ? [unknown, ''] : [percent(value, 100), ''])} label={(value) => `${value} %`} />
+      <Chart {...lineIn(series, 'reads')} title="Reads per second" brief="Reads/s" format={(value) => [count(value), '']} label={short} />
+    </div>
+  )
+}
+
 function AllRegions() {
   const { data, refusal } = useFetched(regionsOf, every, [])
-  const reads = allReads.value
   const delayed = cluster.value?.services.cache?.delayed_writes
-  const recent = useRecent(useMemo(() => data?.map(({ name, nodes }) => ({ name, usages: nodes })) ?? [], [data]))
   return (
     <Page
       title="Cache"
       command="quorate cache info default"
-      aside={data && data.length > 0 && <span>{plural(data.length, 'region')}{reads.perSecond !== null && <>, {plural(Math.round(reads.perSecond), 'read')} per second</>}{delayed != null && <>; {plural(delayed, 'write')} waited until copies were dropped</>}</span>}
-      sentence={data && (data.length ? `${reads.rate} of the reads are answered from a node’s own memory.` : 'The cache API has no copies of values.')}
+      aside={data && data.length > 0 && <span>{plural(data.length, 'region')}{delayed != null && <>; {plural(delayed, 'write')} waited until copies were dropped</>}</span>}
+      sentence={data && (data.length ? summaryOf(data.flatMap(({ nodes }) => nodes)) : 'The cache API has no copies of values.')}
     >
       {refusal && !data && <Refused refusal={refusal} />}
+      {data && data.length > 0 && <><Charts /><Section title="Regions" note="hits and reads since the nodes started" /></>}
       {data && (
         <Table
           label="Regions"
@@ -107,8 +112,8 @@ function AllRegions() {
           empty={<Nothing text={<>This page shows the copies that nodes keep for reads through the cache API, such as CACHE.GET. A plain GET needs no copy; its hit rate is under <a href={link('redis')}>Redis</a>.</>} command="quorate cache get default greeting" />}
           columns={[
             { title: 'Region', class: 'half', cell: (region) => <a class="mono cut" href={link('cache', region.name)}>{region.name}</a> },
-            { title: 'Hits', number: true, cell: (region) => <b>{recent(region.name).rate}</b> },
-            { title: 'Reads per second', number: true, cell: (region) => perSecond(recent(region.name)) },
+            { title: 'Hits', number: true, cell: ({ nodes }) => <b>{hitRateOf(nodes)}</b> },
+            { title: 'Reads', number: true, cell: ({ nodes }) => count(readsOf(nodes)) },
             { title: 'Entries', number: true, wide: true, cell: ({ nodes }) => count(sum(nodes, 'entries')) },
             { title: 'Memory', number: true, wide: true, cell: ({ nodes }) => text(bytes(sum(nodes, 'bytes'))) },
             { title: 'Stored in', wide: true, class: 'spare', cell: (region) => <span class="second">{storeOf(region)}</span> },
@@ -122,8 +127,6 @@ function AllRegions() {
 
 const storeOf = ({ backing, redis, backing_keyspace: keyspace, write_back_ms: writeBack }: Info) =>
   backing === 'none' ? 'memory only' : `${backing === 'redis' ? `Redis ${redis}` : `keyspace ${keyspace ?? ''}`.trim()}${writeBack ? `, every ${duration(writeBack)}` : ''}`
-
-const perSecond = ({ perSecond: value }: Recent) => count(value)
 
 const stepsMax = 12
 
@@ -158,8 +161,6 @@ function Walk({ nodes }: { nodes: Usage[] }) {
 function OneRegion({ name }: { name: string }) {
   const { data, refusal } = useFetched<Info>((signal) => ask(`/v1/caches/${encodeURIComponent(name)}`, { signal }), every, [name])
   const nodes = data?.nodes ?? []
-  const recent = useRecent(useMemo(
-    () => data ? [{ name: '', usages: data.nodes }, ...data.nodes.map((node) => ({ name: String(node.node), usages: [node] }))] : [], [data]))
   const full = data ? nodes.filter((node) => node.entries >= data.entries_max || node.bytes >= 0.95 * data.bytes_max) : []
   const isFull = full.length > 0 && <Warn>{full.length === 1 ? `Node ${full[0]!.node} is` : `${full.length} nodes are`} full.</Warn>
   return (
@@ -167,13 +168,13 @@ function OneRegion({ name }: { name: string }) {
       name={name}
       title={<><a href={link('cache')}>Cache</a> / <span>{name}</span></>}
       command={`quorate cache info ${quoted(name)}`}
-      sentence={data && (hasBeenUsed(data) ? <>{recent('').rate} of the reads are answered from a node’s own memory. {isFull}</> : 'No node has a copy of a value yet.')}
+      sentence={data && (hasBeenUsed(data) ? <>{summaryOf(nodes)} {isFull}</> : 'No node has a copy of a value yet.')}
     >
       {refusal && !data && <Refused refusal={refusal} />}
       {data && (
         <>
           <dl class="card facts">
-            <Fact title="Reads per second" value={perSecond(recent(''))} />
+            <Fact title="Reads" value={count(readsOf(nodes))} />
             <Fact title="Entries" value={count(sum(nodes, 'entries'))} />
             <Fact title="Memory" value={text(bytes(sum(nodes, 'bytes')))} />
             <Fact title="Limits of a node" value={`${count(data.entries_max)} entries, ${text(bytes(data.bytes_max))}`} />
@@ -181,15 +182,15 @@ function OneRegion({ name }: { name: string }) {
             <Fact title="Eviction" value={data.eviction} />
             <Fact title="TTL" value={data.ttl_ms ? duration(data.ttl_ms) : 'none'} />
           </dl>
-          <Section title="Nodes" note="hits of the last 20 seconds; reads at the node that leads a key do not count, since it has the value anyway" />
+          <Section title="Nodes" note="hits and reads since each node started; the leader of a key needs no entry for a hit" />
           <Table
             label="Nodes"
             rows={nodes}
             keyOf={(node) => String(node.node)}
             columns={[
               { title: 'Node', class: 'narrow', cell: (node) => <a href={link('nodes', String(node.node))}><b>{node.node}</b></a> },
-              { title: 'Hits', number: true, cell: (node) => <b>{recent(String(node.node)).rate}</b> },
-              { title: 'Reads per second', number: true, cell: (node) => perSecond(recent(String(node.node))) },
+              { title: 'Hits', number: true, cell: (node) => <b>{hitRateOf([node])}</b> },
+              { title: 'Reads', number: true, cell: (node) => count(readsOf([node])) },
               { title: 'Entries', number: true, cell: (node) => count(node.entries) },
               { title: 'Memory', number: true, wide: true, cell: (node) => text(bytes(node.bytes)) },
               { title: 'Evicted', number: true, wide: true, cell: (node) => count(node.evictions) },

@@ -5,7 +5,7 @@ import { redisCli, redisUrl } from '../addresses'
 import { ask } from '../api'
 import { bytes, count, duration, latency, plural, short, text, unknown } from '../format'
 import { longWaitMillis, nodesOf, problemOf, sentence } from '../health'
-import { allReads } from '../hits'
+import { cacheHitRate } from '../hits'
 import { copy } from '../keys'
 import { cluster, events, minutes, node, seconds, type Cluster, type Event, type Node, type Service } from '../live'
 import { Disk, Memory } from '../parts/capacity'
@@ -137,7 +137,7 @@ const states: Record<string, (service: Service) => ComponentChildren> = {
     ) : (
       'no queues'
     ),
-  cache: ({ entries, hits, misses }) => (entries ? `${hits || misses ? `${allReads.value.rate} hits, ` : ''}${short(entries)} entries` : 'empty'),
+  cache: ({ entries, hits, misses }) => (entries || hits ? `${hits || misses ? `${cacheHitRate.value} hits, ` : ''}${short(entries)} entries` : 'empty'),
   runs: ({ runs, running, waiting }) =>
     running || waiting ? `${plural(running!, 'task')} running, ${count(waiting)} waiting` : runs ? 'no task is running' : 'no runs',
   streams: ({ running, waiting, failed, slow }) =>

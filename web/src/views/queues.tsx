@@ -10,9 +10,10 @@ import { RedisCollections } from '../parts/collections'
 import { Nothing, Refused } from '../parts/empty'
 import { Fact } from '../parts/fact'
 import { useFetched } from '../parts/fetched'
+import { History } from '../parts/history'
 import { Overlay } from '../parts/overlays'
 import { Bad, Page, Section, Warn } from '../parts/page'
-import { extended, lineIn, type Series } from '../parts/series'
+import { extended, type Series } from '../parts/series'
 import { Filter, Table } from '../parts/table'
 import { filter, link, route } from '../router'
 
@@ -36,10 +37,12 @@ export default function Queues() {
   return route.value.name ? <OneQueue key={route.value.name} name={route.value.name} /> : <AllQueues />
 }
 
+type Counter = 'produced' | 'acknowledged'
+
 interface Seen {
   at: number
   counts: Counts
-  series: Series<'ready' | 'inFlight' | 'in' | 'out'>
+  series: Series<'ready' | 'in_flight' | Counter>
 }
 
 /** What any view has shown of the queues since the page was loaded. */
@@ -52,25 +55,29 @@ function remember(name: string, counts: Counts) {
   const span = at - (before?.at ?? 0)
   // A second look right after an action would make one message a high rate.
   const isEarly = span < every / 2
-  const rate = (of: 'produced' | 'acknowledged', line: 'in' | 'out') =>
-    isEarly ? before!.series.points[line].at(-1) : before && span < 5 * every && counts[of] >= before.counts[of] ? (1000 * (counts[of] - before.counts[of])) / span : null
-  const series = extended(before?.series, every, { ready: counts.waiting, inFlight: counts.in_flight, in: rate('produced', 'in'), out: rate('acknowledged', 'out') })
+  const rate = (of: Counter) =>
+    isEarly ? before!.series.points[of].at(-1) : before && span < 5 * every && counts[of] >= before.counts[of] ? (1000 * (counts[of] - before.counts[of])) / span : null
+  const series = extended(before?.series, every, { ready: counts.waiting, in_flight: counts.in_flight, produced: rate('produced'), acknowledged: rate('acknowledged') })
   allSeen.set(name, isEarly ? { ...before!, series } : { at, counts, series })
 }
 
 /** One message in two seconds is not 0 or 1. */
 const rounded = (value: Maybe) => (value && value < 9.95 && !Number.isInteger(value) ? value.toFixed(1) : count(value))
-const rateOf = (name: string, line: 'in' | 'out') => rounded(allSeen.get(name)?.series.points[line].at(-1))
+const rateOf = (name: string, line: Counter) => rounded(allSeen.get(name)?.series.points[line].at(-1))
 
-function Charts({ series }: Seen) {
+function Charts({ name }: { name: string }) {
   const numbers = { format: (value: number | null): Quantity => [rounded(value), ''], label: short }
   return (
-    <div class="card charts low four">
-      <Chart {...lineIn(series, 'ready')} {...numbers} title="Ready" brief="Ready" />
-      <Chart {...lineIn(series, 'inFlight')} {...numbers} title="In flight" brief="In flight" />
-      <Chart {...lineIn(series, 'in')} {...numbers} title="In per second" brief="In/s" />
-      <Chart {...lineIn(series, 'out')} {...numbers} title="Done per second" brief="Done/s" />
-    </div>
+    <History object={{ service: 'queue', name }} seen={allSeen.get(name)!.series} counters={['produced', 'acknowledged']} class="four">
+      {(line) => (
+        <>
+          <Chart {...line('ready')} {...numbers} title="Ready" brief="Ready" />
+          <Chart {...line('in_flight')} {...numbers} title="In flight" brief="In flight" />
+          <Chart {...line('produced')} {...numbers} title="In per second" brief="In/s" />
+          <Chart {...line('acknowledged')} {...numbers} title="Done per second" brief="Done/s" />
+        </>
+      )}
+    </History>
   )
 }
 
@@ -113,8 +120,8 @@ function AllQueues() {
             { title: 'In flight', number: true, cell: (row) => count(row.in_flight) },
             { title: 'Delayed', number: true, wide: true, class: 'spare', cell: (row) => count(row.delayed) },
             { title: 'Dead', number: true, cell: (row) => (row.dead ? <b class="warn">{count(row.dead)}</b> : <span class="faint">0</span>) },
-            { title: 'In per second', number: true, wide: true, cell: (row) => rateOf(row.name, 'in') },
-            { title: 'Done per second', number: true, wide: true, cell: (row) => rateOf(row.name, 'out') },
+            { title: 'In per second', number: true, wide: true, cell: (row) => rateOf(row.name, 'produced') },
+            { title: 'Done per second', number: true, wide: true, cell: (row) => rateOf(row.name, 'acknowledged') },
             { title: 'Size', number: true, wide: true, class: 'spare', cell: (row) => text(bytes(row.bytes)) },
           ]}
         />
@@ -249,7 +256,7 @@ function OneQueue({ name }: { name: string }) {
       {missing && <Nothing text="A queue is made by its first message." command={`quorate queue produce ${quoted(name)} hello`} />}
       {info && (
         <>
-          <Charts {...allSeen.get(name)!} />
+          <Charts name={name} />
           <dl class="card facts">
             <Fact title="Ready" value={count(info.waiting)} />
             <Fact title="In flight" value={count(info.in_flight)} />

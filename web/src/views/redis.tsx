@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 import { redisCli } from '../addresses'
-import { ask, notAllowed } from '../api'
-import { count, latency, moment, percent, plural, text, unknown } from '../format'
+import { ask, notAllowed, Refusal, request } from '../api'
+import { count, duration, latency, moment, percent, plural, text, unknown } from '../format'
 import { nodesOf } from '../health'
 import { cluster, node, sumOverNodes, type Node } from '../live'
 import { Refused } from '../parts/empty'
@@ -10,6 +10,7 @@ import { Page, Section, Warn } from '../parts/page'
 import { Prompt } from '../parts/prompt'
 import { RedisFacts } from '../parts/redis'
 import { Table } from '../parts/table'
+import { parseReply, textOf } from '../resp'
 import { top } from '../usage'
 
 export default function Redis() {
@@ -42,7 +43,51 @@ export default function Redis() {
           { title: 'Hit rate since start', number: true, wide: true, cell: ({ redis_hits: hits = 0, redis_misses: misses = 0 }) => percent(hits, hits + misses) },
         ]}
       />
+      <Section title="Clients" note={`from CLIENT LIST, at all nodes${notAllowed() ? '; only your own' : ''}`} />
+      <Clients />
     </Page>
+  )
+}
+
+/** The fields of a line of CLIENT LIST. */
+type Client = Partial<Record<string, string>>
+
+async function listClients(signal: AbortSignal): Promise<Client[]> {
+  const response = await request('/v1/redis', { method: 'POST', body: 'CLIENT LIST', signal })
+  const reply = parseReply(new Uint8Array(await response.arrayBuffer()))
+  const lines = textOf(reply) ?? ''
+  if (reply.kind === 'error') throw new Refusal('permission_denied', lines, 'no', 403)
+  const fieldsOf = (line: string): Client => Object.fromEntries([...line.matchAll(/([^ =]+)=(\S*)/g)].map(([, name, value]) => [name, value]))
+  // This request has a connection too.
+  return lines.split('\n').map(fieldsOf).filter(({ id, cmd, age }) => id && !(cmd === 'client|list' && age === '0'))
+}
+
+function stateOf({ flags = '', idle }: Client) {
+  if (flags.includes('b')) return 'blocked'
+  if (flags.includes('P')) return 'subscribed'
+  return idle === '0' ? 'active' : `idle for ${duration(1000 * Number(idle))}`
+}
+
+function Clients() {
+  const { data, refusal } = useFetched(listClients, 10_000, [])
+  if (!data) return refusal && <p class="second">{refusal.message}</p>
+  return (
+    <Table
+      label="Clients"
+      rows={data}
+      keyOf={(client) => client.id!}
+      empty="There are no clients."
+      columns={[
+        { title: 'Address', cell: (client) => <span class="mono">{client.addr}</span> },
+        { title: 'Name', class: 'grow', cell: (client) => <span class="cut">{client.name} <span class="second">{client['lib-name']} {client['lib-ver']}</span></span> },
+        { title: 'Connected to', wide: true, cell: (client) => <span class="mono">{client.laddr}</span> },
+        { title: 'User', wide: true, class: 'spare', cell: (client) => client.user },
+        { title: 'Age', number: true, wide: true, class: 'spare', cell: (client) => duration(1000 * Number(client.age)) },
+        { title: 'Commands', number: true, wide: true, cell: (client) => count(Number(client['tot-cmds'])) },
+        { title: 'Last command', wide: true, cell: (client) => <span class="mono">{client.cmd?.replace('|', ' ').toUpperCase()}</span> },
+        { title: 'State', cell: stateOf },
+      ]}
+    />
   )
 }
 

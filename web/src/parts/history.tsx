@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+// The node's history of a queue or a stream job, and the page's own as a substitute.
+import type { ComponentChildren } from 'preact'
+import { ask } from '../api'
+import { useFetched } from './fetched'
+import { lineIn, type Line, type Series } from './series'
+
+interface HistoryProps<Name extends string> {
+  object: { service: 'queue' | 'stream'; name: string; pool?: string }
+  /** What the page has seen. It also provides the current values. */
+  seen: Series<Name>
+  /** The lines that count the events of a step. They are shown per second. */
+  counters?: NoInfer<Name>[]
+  class?: string
+  children: (line: (name: Name) => Line) => ComponentChildren
+}
+
+/** A card with the charts that `children` returns. */
+export function History<Name extends string>({ object, seen, counters = [], class: more = '', children }: HistoryProps<Name>) {
+  const { data: history, refusal } = useFetched<Series<Name>>((signal) => ask('/cluster/history', { query: object, signal }), 1000 * seen.step, Object.values(object))
+  const line = (name: Name): Line => {
+    const own = lineIn(seen, name)
+    if (!history) return own
+    const kept = lineIn(history, name)
+    const points = counters.includes(name) ? kept.points.map((value) => value && value / history.step) : kept.points
+    return { ...kept, points, now: own.now ?? points.at(-1) ?? null }
+  }
+  return (
+    <>
+      {!history && refusal && <p class="second caption">These charts start with this page. The node keeps the history of only the 100 most active queues and jobs.</p>}
+      <div class={`card charts low ${more}`}>{children(line)}</div>
+    </>
+  )
+}
