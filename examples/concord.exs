@@ -7,11 +7,11 @@
 # options are :timeout in milliseconds, and :token for a cluster with access control, whose default
 # is QUORATE_TOKEN. A TTL is in seconds. No function emits telemetry.
 #
-# Each process has its own connection. After {:error, :timeout}, a write may or may not have been
-# applied; the next call connects to a node that is up. An error that Concord does not have is the
+# All processes share at most 8 connections for each token. The pool starts with the first call, and
+# needs no place in your supervision tree. After {:error, :timeout}, a write may or may not have been
+# applied; the next call connects to another node. An error that Concord does not have is the
 # server's message, as a string.
 defmodule Concord do
-  @nodes "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
   @timeout_ms 5_000
   @key_bytes_max 1024
   @batch_size_max 500
@@ -187,63 +187,192 @@ defmodule Concord do
 
   defp pipeline(commands, options) do
     token = options[:token] || System.get_env("QUORATE_TOKEN")
-    timeout = Keyword.get(options, :timeout, @timeout_ms)
-
-    with {:ok, socket} <- connection(token, timeout),
-         {:error, :timeout} <- exchange(socket, commands, timeout) do
-      :gen_tcp.close(socket)
-      Process.delete({__MODULE__, token})
-      {:error, :timeout}
-    end
+    Concord.Pool.request(token, commands, Keyword.get(options, :timeout, @timeout_ms))
   end
+end
 
-  # Returns the first error, or else the reply to the last command.
-  defp exchange(socket, commands, timeout) do
-    expect(:gen_tcp.send(socket, Enum.map(commands, &encode/1)))
-    replies = Enum.map(commands, fn _ -> read(socket, timeout) end)
-    List.keyfind(replies, :error, 0) || {:ok, List.last(replies)}
+defmodule Concord.Pool do
+  @moduledoc false
+  # Passes each request to a connection of its token. A caller always gets the same connection, so a
+  # node that hangs costs it one timeout, and not one for each connection.
+  use GenServer
+  alias Concord.Connection
+
+  @connections_per_token 8
+
+  @doc "Returns the first error, or else the reply to the last command."
+  def request(token, commands, timeout) do
+    key = {token, :erlang.phash2(self(), @connections_per_token)}
+    request = Connection.request(commands, timeout)
+    GenServer.call(Process.whereis(__MODULE__) || start(), {key, request}, timeout)
   catch
-    :disconnected -> {:error, :timeout}
+    :exit, _ -> {:error, :timeout}
   end
 
-  defp connection(token, timeout) do
-    nodes = String.split(System.get_env("CONCORD_NODES", @nodes), ",")
-
-    case Process.get({__MODULE__, token}) do
-      nil -> Enum.find_value(nodes, {:error, :cluster_not_ready}, &connect(&1, token, timeout))
-      socket -> {:ok, socket}
+  # The pool has no link to its first caller, which may end at any time.
+  defp start do
+    case GenServer.start(__MODULE__, %{}, name: __MODULE__) do
+      {:ok, pool} -> pool
+      {:error, {:already_started, pool}} -> pool
     end
   end
 
-  # Returns nil if the next node should be tried.
-  defp connect(node, token, timeout) do
-    [host, port] = String.split(node, ":")
-    options = [:binary, active: false, nodelay: true]
+  @impl true
+  def init(connections), do: {:ok, connections}
 
-    case :gen_tcp.connect(to_charlist(host), String.to_integer(port), options, 1_000) do
+  @impl true
+  def handle_call({key, request}, from, connections) do
+    connections = Map.put_new_lazy(connections, key, fn -> Connection.start_link(key) end)
+    send(connections[key], {:request, %{request | from: from}})
+    {:noreply, connections}
+  end
+
+  # The connection still serves the requests that were sent to it before :stop.
+  @impl true
+  def handle_info({:idle, key, connection}, connections) do
+    send(connection, :stop)
+    {:noreply, if(connections[key] == connection, do: Map.delete(connections, key), else: connections)}
+  end
+end
+
+defmodule Concord.Connection do
+  @moduledoc false
+  # A process with one socket. It sends the requests that are waiting as one pipeline.
+
+  @nodes "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
+  @pipeline_requests_max 128
+  @login_timeout_ms 2_000
+  @idle_timeout_ms 60_000
+  # With the high watermark, a send never blocks. With linger, a close discards what is unsent.
+  @socket_options [:binary, active: false, nodelay: true, high_watermark: 2_000_000_000, linger: {true, 0}]
+
+  def request(commands, timeout) do
+    deadline = if timeout == :infinity, do: :infinity, else: now() + timeout
+    bytes = IO.iodata_to_binary(Enum.map(commands, &encode/1))
+    %{bytes: bytes, count: length(commands), deadline: deadline, from: nil}
+  end
+
+  def start_link({token, _} = key) do
+    pool = self()
+    spawn_link(fn -> loop(%{pool: pool, key: key, token: token, socket: nil, node_index: 0}) end)
+  end
+
+  defp loop(state) do
+    receive do
+      {:request, request} -> loop(serve([request | waiting(@pipeline_requests_max - 1)], state))
+      :stop -> :ok
+    after
+      @idle_timeout_ms ->
+        send(state.pool, {:idle, state.key, self()})
+        loop(state)
+    end
+  end
+
+  defp waiting(0), do: []
+
+  defp waiting(count) do
+    receive do
+      {:request, request} -> [request | waiting(count - 1)]
+    after
+      0 -> []
+    end
+  end
+
+  # Each caller ends its own wait. The connection waits for the most patient one, so that a short
+  # timeout does not fail the other requests. Any number is less than :infinity.
+  defp serve(requests, state) do
+    deadline = requests |> Enum.map(& &1.deadline) |> Enum.max()
+
+    case connect(state, length(nodes()), deadline) do
+      {:ok, state} ->
+        requests = Enum.reject(requests, &(time_left(&1.deadline) == 0))
+        :gen_tcp.send(state.socket, Enum.map(requests, & &1.bytes))
+        reply_to_all(requests, state, deadline, false)
+
+      {error, state} ->
+        Enum.each(requests, &GenServer.reply(&1.from, error))
+        state
+    end
+  end
+
+  defp reply_to_all([], state, _, has_failed), do: if(has_failed, do: leave_node(state), else: state)
+
+  defp reply_to_all([request | others] = requests, state, deadline, has_failed) do
+    case read_result(state.socket, request.count, deadline) do
+      :disconnected ->
+        Enum.each(requests, &GenServer.reply(&1.from, {:error, :timeout}))
+        leave_node(state)
+
+      result ->
+        GenServer.reply(request.from, result)
+        reply_to_all(others, state, deadline, has_failed or node_failure?(result))
+    end
+  end
+
+  defp node_failure?(result),
+    do: result in [:disconnected, {:error, :timeout}, {:error, :cluster_not_ready}]
+
+  defp connect(%{socket: nil} = state, 0, _), do: {{:error, :cluster_not_ready}, state}
+
+  defp connect(%{socket: nil} = state, attempts, deadline) do
+    {result, state} = log_in(state, min(deadline, now() + @login_timeout_ms))
+
+    cond do
+      match?({:ok, _}, result) -> {:ok, state}
+      not node_failure?(result) -> {result, close(state)}
+      time_left(deadline) == 0 -> {{:error, :timeout}, leave_node(state)}
+      true -> connect(leave_node(state), attempts - 1, deadline)
+    end
+  end
+
+  # If the node has closed the idle socket, nothing was sent yet, and another node can be asked.
+  defp connect(state, attempts, deadline) do
+    case :gen_tcp.recv(state.socket, 0, 0) do
+      {:error, :timeout} -> {:ok, state}
+      _ -> connect(leave_node(state), attempts, deadline)
+    end
+  end
+
+  defp log_in(state, deadline) do
+    [host, port] = nodes() |> Enum.at(rem(state.node_index, length(nodes()))) |> String.split(":")
+    port = String.to_integer(port)
+
+    case :gen_tcp.connect(to_charlist(host), port, @socket_options, time_left(deadline)) do
       {:ok, socket} ->
-        case exchange(socket, [if(token, do: ["AUTH", token], else: ["PING"])], timeout) do
-          {:ok, _} ->
-            Process.put({__MODULE__, token}, socket)
-            {:ok, socket}
-
-          {:error, reason} ->
-            :gen_tcp.close(socket)
-            if reason not in [:timeout, :cluster_not_ready], do: {:error, reason}
-        end
+        :gen_tcp.send(socket, encode(if state.token, do: ["AUTH", state.token], else: ["PING"]))
+        {read_result(socket, 1, deadline), %{state | socket: socket}}
 
       {:error, _} ->
-        nil
+        {:disconnected, state}
     end
   end
+
+  defp leave_node(state), do: %{close(state) | node_index: state.node_index + 1}
+
+  defp close(state) do
+    if state.socket, do: :gen_tcp.close(state.socket)
+    %{state | socket: nil}
+  end
+
+  defp nodes, do: String.split(System.get_env("CONCORD_NODES", @nodes), ",")
+  defp now, do: System.monotonic_time(:millisecond)
+  defp time_left(:infinity), do: :infinity
+  defp time_left(deadline), do: max(deadline - now(), 0)
 
   defp encode(words) do
     strings = for word <- words, word = to_string(word), do: ["$#{byte_size(word)}\r\n", word, "\r\n"]
     ["*#{length(words)}\r\n" | strings]
   end
 
-  defp read(socket, timeout) do
-    <<type, line::binary>> = receive_bytes(socket, :line, 0, timeout)
+  defp read_result(socket, count, deadline) do
+    replies = for _ <- 1..count, do: read(socket, deadline)
+    List.keyfind(replies, :error, 0) || {:ok, List.last(replies)}
+  catch
+    :disconnected -> :disconnected
+  end
+
+  defp read(socket, deadline) do
+    <<type, line::binary>> = receive_bytes(socket, :line, 0, deadline)
     text = String.trim_trailing(line, "\r\n")
 
     case type do
@@ -251,8 +380,8 @@ defmodule Concord do
       ?- -> {:error, reason(hd(String.split(text, " ")), text)}
       ?: -> String.to_integer(text)
       _ when text == "-1" -> nil
-      ?* -> for _ <- 1..String.to_integer(text)//1, do: read(socket, timeout)
-      ?$ -> read_bulk(socket, String.to_integer(text), timeout)
+      ?* -> for _ <- 1..String.to_integer(text)//1, do: read(socket, deadline)
+      ?$ -> read_bulk(socket, String.to_integer(text), deadline)
     end
   end
 
@@ -262,15 +391,15 @@ defmodule Concord do
   defp reason("WRONGTYPE", _), do: :invalid_stored_format
   defp reason(_, message), do: message
 
-  defp read_bulk(socket, size, timeout),
-    do: binary_part(receive_bytes(socket, :raw, size + 2, timeout), 0, size)
+  defp read_bulk(socket, size, deadline),
+    do: binary_part(receive_bytes(socket, :raw, size + 2, deadline), 0, size)
 
-  defp receive_bytes(socket, packet, size, timeout) do
-    expect(:inet.setopts(socket, packet: packet))
-    expect(:gen_tcp.recv(socket, size, timeout))
+  defp receive_bytes(socket, packet, size, deadline) do
+    with :ok <- :inet.setopts(socket, packet: packet),
+         {:ok, bytes} <- :gen_tcp.recv(socket, size, time_left(deadline)) do
+      bytes
+    else
+      {:error, _} -> throw(:disconnected)
+    end
   end
-
-  defp expect(:ok), do: :ok
-  defp expect({:ok, value}), do: value
-  defp expect({:error, _}), do: throw(:disconnected)
 end

@@ -22,6 +22,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / folder) for folder in (
     "bench", "bench/streams", "examples", "test/support", "test/streams", "clients/python")]
 
+import elixir_client  # noqa: E402
 import kafka_jobs  # noqa: E402
 import locust_run  # noqa: E402
 import page  # noqa: E402
@@ -47,6 +48,7 @@ STEPS = {
     "concord-synced": bench("embedded", "--only", "bare,synced"),
     "concord-unsynced": bench("embedded", "--only", "unsynced"),
     "concord-tail": bench("embedded", "--only", "tail"),
+    "concord-elixir": elixir_client.measure,
     "mesi-services": bench("services", "--only", "nodes1_stage,nodes1_saturated,nodes3_stage,"
                            "nodes3_saturated,nodes3_hits"),
     "mesi-latency": bench("services", "--only", "nodes1_paced,nodes3_paced,nodes3_failure"),

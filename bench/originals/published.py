@@ -59,6 +59,7 @@ def rate_of_core(micros):
 ONE = {"": "Quorate (published)"}
 SYNC = "waits for a sync of the disk"
 CORES = "all nodes and the load share the cores"
+SOCKET = "each call crosses a socket"
 MODES = (("unsynced", CORES), ("synced", SYNC))
 
 A_LATENCIES = {"put": (190, 780, 1250, 1750), "delete": (180, 750, 1200), "touch": (200, 800, 1300)}
@@ -68,26 +69,26 @@ A_READS = (("eventual", "get, eventual, like A's", 35), ("get", "get, linearizab
            ("future", "get_future, which always uses the node's thread", None))
 A_READERS = {"1_leader": "single node", "3_leader": "leader of 3", "3_follower": "follower of 3"}
 A = {
-    "a-latency": Table("median latency, µs", nodes(1, 3, 5, 7), [
+    "a-latency": Table("embedded in C++: median latency, µs", nodes(1, 3, 5, 7), [
         *(Row(f"{verb}, {mode}", f"{mode}_{{}}_{verb}_p50", published, cause=cause)
           for mode, cause in MODES for verb, published in A_LATENCIES.items()),
         Row("one sync of this disk, without Quorate", "bare_sync")]),
-    "a-reads": Table("median latency, µs", A_READERS, [
+    "a-reads": Table("embedded in C++: median latency, µs", A_READERS, [
         *(Row(what + beside, f"reads_{{}}_{load}_{name}_p50", (published,) * 3)
           for load, beside in (("idle", ""), ("writing", ", beside a writer"))
           for name, what, published in A_READS),
         *(Row(f"get, linearizable, beside a writer: {part}", f"reads_{{}}_writing_get_{part}")
           for part in ("mean", "p99"))]),
-    "a-local": Table("at a follower of 3, µs", named("{}", "p50", "mean", "p99"), [
+    "a-local": Table("embedded in C++: at a follower of 3, µs", named("{}", "p50", "mean", "p99"), [
         Row("get with local reads, never stale", "local_3_follower_idle_get_{}"),
         Row("the same, beside a writer", "local_3_follower_writing_get_{}")]),
-    "a-rate": Table("keys written a second", nodes(1, 3, 5, 7), [
+    "a-rate": Table("embedded in C++: keys written a second", nodes(1, 3, 5, 7), [
         *(Row(f"{what}, {mode}", f"{mode}_{{}}_{load}_rate", better=HIGHER)
           for load, what in (("bulk", "500 keys in a call"), ("single", "one key in a call"))
           for mode, _ in MODES),
         Row("500 keys in a call, synced, per processor second", "synced_{}_bulk_per_cpu"),
         Row("one key in a call, synced, per processor second", "synced_{}_single_per_cpu")]),
-    "a-uses": Table("three nodes", named("{}", "unsynced", "synced"), [
+    "a-uses": Table("embedded in C++: three nodes", named("{}", "unsynced", "synced"), [
         Row("update a session, µs", "{}_3_put_ttl_p50", (2000, 2000), cause=SYNC),
         Row("put at a follower, µs", "{}_3_follower_put_p50"),
         Row("check a rate limit, µs", "{}_3_rate_limit_p50", (5000, 5000), cause=SYNC),
@@ -99,6 +100,16 @@ A = {
         Row("p99.9 of one sync of this disk, without Quorate, µs", "tail_bare_p999"),
         Row("speed-up by batches of 100",
             (operator.truediv, "{}_3_batch100_rate", "{}_3_batch1_rate"), (20, 20), None)]),
+    "a-elixir": Table("the Elixir client: three nodes, synced", ONE, [
+        *(Row(f"{what}, one process, median, µs", f"elixir_{name}_p50", (published,), cause=SOCKET)
+          for name, what, published in (
+              ("session_update", "update a session", 2000), ("session_read", "read a session", 500),
+              ("flag", "check a feature flag", 35), ("rate_limit", "check a rate limit", 5000))),
+        Row("10,000 sessions, 1,000 processes: operations a second", "elixir_sessions_rate",
+            (200_000,), HIGHER, CORES),
+        Row("feature flags, 1,000 processes: checks a second", "elixir_flag_rate"),
+        Row("rate limits, 1,000 processes: checks a second", "elixir_rate_limit_rate"),
+        Row("connections of these 1,000 processes", "elixir_connections")]),
     "a-failures": Table("three nodes", ONE, [
         Row("the leader is killed: until the next write, s", "failover_3_killed_gap", (5.5,)),
         Row("the same, plus its restart and catch-up, s",
@@ -296,7 +307,7 @@ TABLES = A | B | C | D | E
 
 # The cells that the overview repeats, by heading: the table, the start of the row, and the column.
 HEADLINES = {
-    "concord": {"put, µs": ("a-latency", "put, synced", 3),
+    "concord": {"embedded in C++: put, µs": ("a-latency", "put, synced", 3),
           "eventual get at a follower, µs": ("a-reads", "get, eventual", "3_follower"),
           "the same, linearizable": ("a-reads", "get, linearizable", "3_follower"),
           "the same, cached": ("a-reads", "get through the cache", "3_follower"),

@@ -80,6 +80,63 @@ defmodule ConcordTest do
     assert Concord.delete_many(List.duplicate("key", 501)) == {:error, :batch_too_large}
   end
 
+  test "a thousand processes share a few connections, and each gets its own replies" do
+    tasks =
+      for number <- 1..1000 do
+        Task.async(fn ->
+          Concord.get("own:#{number}", timeout: 0)
+          {:ok, _} = Concord.put_many([{"own:#{number}", number}], timeout: 60_000)
+          {Concord.get("own:#{number}", timeout: 60_000), socket_count()}
+        end)
+      end
+
+    {results, counts} = tasks |> Task.await_many(:infinity) |> Enum.unzip()
+    assert results == Enum.map(1..1000, &{:ok, &1})
+    assert Enum.max(counts) <= 16
+  end
+
+  test "each token has its own connection, which is closed and replaced after a timeout" do
+    [first, second] = for _ <- 1..2, do: listen()
+    nodes = System.fetch_env!("CONCORD_NODES")
+    on_exit(fn -> System.put_env("CONCORD_NODES", nodes) end)
+    System.put_env("CONCORD_NODES", "#{address_of(first)},#{address_of(second)}")
+
+    {caller, test} = {Task.async(&call_when_asked/0), self()}
+    send(caller.pid, {test, token: "a", timeout: 3_000})
+    hanging = accept_login(first, "a")
+    assert {:ok, "*2\r\n$3\r\nGET" <> _} = :gen_tcp.recv(hanging, 0)
+    assert {:error, _closed} = :gen_tcp.recv(hanging, 0)
+    assert_receive {:error, :timeout}, 60_000
+
+    # The last node has closed the idle connection of the token "a", so the first one is next.
+    for {token, listener} <- [{"a", second}, {"b", first}, {"a", first}] do
+      send(caller.pid, {test, token: token, timeout: :infinity})
+      socket = accept_login(listener, token)
+      {:ok, _} = :gen_tcp.recv(socket, 0)
+      :gen_tcp.send(socket, "$-1\r\n")
+      assert_receive {:error, :not_found}, 60_000
+      :gen_tcp.close(socket)
+    end
+
+    Task.shutdown(caller)
+  end
+
+  defp call_when_asked do
+    receive do: ({test, options} -> send(test, Concord.get("key", options)))
+    call_when_asked()
+  end
+
+  defp socket_count, do: Enum.count(Port.list(), &(Port.info(&1, :name) == {:name, ~c"tcp_inet"}))
+  defp listen, do: elem(:gen_tcp.listen(0, [:binary, active: false, ip: {127, 0, 0, 1}]), 1)
+  defp address_of(listener), do: "127.0.0.1:#{elem(:inet.port(listener), 1)}"
+
+  defp accept_login(listener, token) do
+    {:ok, socket} = :gen_tcp.accept(listener)
+    assert :gen_tcp.recv(socket, 0) == {:ok, "*2\r\n$4\r\nAUTH\r\n$1\r\n#{token}\r\n"}
+    :gen_tcp.send(socket, "+OK\r\n")
+    socket
+  end
+
   test "the status names the leader" do
     assert {:ok, %{cluster: cluster, storage: storage}} = Concord.status()
     assert cluster.leader == System.fetch_env!("EXPECTED_LEADER") and storage.size > 0
