@@ -3,57 +3,60 @@
 import json
 import os
 import pathlib
+import re
 import subprocess
 import sys
 
 import pytest
 
-from cluster import BINARY, STEADY, Cluster
+from cluster import BINARY
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 LOCUST = ROOT / "build/venv-locust/bin/locust"
 
 
-@pytest.fixture(scope="module")
-def shared(tmp_path_factory):
-    """With a long lease, a copy stays Shared while a busy machine delays its node."""
-    settings = {**STEADY, "consensus.lease": "1500ms"}
-    with Cluster(tmp_path_factory.mktemp("originals") / "cluster", settings=settings) as made:
-        yield made.start().wait_settled()
-
-
 def output_of(*command, stdin="", **environment):
+    path = f"{pathlib.Path(BINARY).parent}:{LOCUST.parent}:{os.environ['PATH']}"
     done = subprocess.run(
         command, cwd=ROOT / "examples", input=stdin, capture_output=True, text=True, check=False,
         env={**os.environ, "PYTHONPATH": str(ROOT / "clients/python"), **environment,
-             "PATH": f"{pathlib.Path(BINARY).parent}:{os.environ['PATH']}"})
+             "PATH": path})
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
-def test_the_mesi_example_prints_the_expected_cache_states(shared):
-    nodes = ",".join(f"127.0.0.1:{node.http}" for node in shared.nodes.values())
-    lines = output_of(sys.executable, "mesi_walk.py", "0", QUORATE_NODES=nodes).splitlines()
-    assert ["".join(sorted(line.split()[-3:])) for line in lines[1:]] == [
-        "EII", "ISS", "IIM", "EII", "ISS", "SSS"]
+def test_the_mesi_example_prints_the_expected_cache_states(directory):
+    said = output_of(sys.executable, "mesi_walk.py", TMPDIR=directory)
+    steps = re.findall(r"^(?:node|the value).*? +([MESI]) +([MESI]) +([MESI]) ", said, re.M)
+    assert list(map("".join, steps)) == ["EII", "SSI", "MII", "EII", "SSI", "SSS"], said
+    assert "Killed node" in said and "all 100 messages" in said
 
 
 @pytest.mark.skipif(not LOCUST.exists(), reason="./dev pytest installs Locust")
-def test_the_locust_load_test_has_no_failed_requests(shared):
-    routes = json.loads(output_of(
-        LOCUST, "-f", "locustfile.py", "--host", f"http://127.0.0.1:{shared.nodes[1].http}",
-        "--headless", "--users", "20", "--spawn-rate", "20", "--run-time", "2s", "--stop-timeout",
-        "60", "--json", PAUSE="0.1"))
-    assert routes and not any(route["num_failures"] for route in routes)
+def test_the_locust_load_test_has_no_failed_requests(directory):
+    said = output_of(sys.executable, "locust_report.py", "3", TMPDIR=directory)
+    assert "Killed node" in said and "\n0 requests have failed" in said and " 0 were lost" in said
 
 
-def test_the_example_test_run_passes_although_its_coordinator_is_killed(directory):
-    said = output_of("./coordinator_failover.sh", TMPDIR=directory)
-    assert "killing their coordinator" in said and "20 passed" in said
+def test_the_tasks_of_the_coordinator_example_survive_the_crash_of_its_leader(directory):
+    said = output_of(sys.executable, "coordinator_failover.py", TMPDIR=directory)
+    assert "shell-1 has completed 20 of 20" in said and "gpu-1 has completed 1 of 1" in said
+
+
+@pytest.mark.soak
+def test_the_data_of_the_concord_example_survives_the_crash_of_its_leader(directory):
+    said = output_of("elixir", "concord_failover.exs", TMPDIR=directory)
+    assert "all 1000 sessions" in said and "allowed, allowed, rate limited" in said
 
 
 needs_streams = pytest.mark.skipif(not pathlib.Path(BINARY).with_name("quorate-stream").exists(),
                                    reason="run ./dev build stream")
+
+
+@needs_streams
+def test_the_stream_example_counts_each_record_once_although_its_worker_is_killed(directory):
+    said = output_of(sys.executable, "stream_recovery.py", TMPDIR=directory)
+    assert "Killed worker" in said and "counted exactly once" in said
 
 
 def results_of(job, records):
