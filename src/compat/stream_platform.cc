@@ -19,6 +19,7 @@ std::string_view status_of(stream::JobState state, uint64_t failures = 0) {
     case stream::JobState::kRunning: return "RUNNING";
     case stream::JobState::kFinished: return "FINISHED";
     case stream::JobState::kFailed: return "FAILED";
+    case stream::JobState::kStopping:
     case stream::JobState::kCancelled: break;
   }
   return "CANCELED";

@@ -10,6 +10,7 @@
 #include <cerrno>
 #include <cstdio>
 #include <filesystem>
+#include <utility>
 #include <vector>
 
 #include "programs/cli/commands.h"
@@ -55,7 +56,11 @@ Result<std::vector<SqlScript>> cluster_facts(CommandContext& context, uint64_t s
     return listed;
   }
   if (const auto from = context.arguments().value("--from")) {
-    facts.push_back({"--drop-state", context.arguments().value("--drop-state").value_or("")});
+    for (const char* const flag : {"--drop-state", "--keep-state"}) {
+      if (const auto steps = context.arguments().value(flag)) {
+        facts.push_back({flag, *steps});
+      }
+    }
     const auto checkpoint =
         call_verb(context, jobs::GetState{.job = *from, .savepoint = savepoint}, {"--pool"});
     facts.push_back({"--from", std::string(checkpoint.ok() ? checkpoint->state : "")});
@@ -189,7 +194,8 @@ ExitCode submit(CommandContext& context) {
     }
   }
   const auto answer =
-      call_verb(context, verb, {"--pool", "--interval", "--from", "--runner", "--drop-state"});
+      call_verb(context, verb,
+                {"--pool", "--interval", "--from", "--runner", "--drop-state", "--keep-state"});
   if (answer.ok() && answer->created) {
     warn_if_no_worker(context, name);
   }
@@ -228,8 +234,54 @@ ExitCode resume(CommandContext& context) {
                         });
 }
 
+// Returns what a stopping job waits for.
+std::string stop_blocker(const jobs::JobDetails& job) {
+  if (job.job_status.resume_at != Stamp()) {
+    return "another try to stop it in Flink";
+  }
+  if (job.job_status.worker.empty()) {
+    return "a worker of the pool " + escape_for_terminal(job.pool) +
+           ", of release 0.4.0 or later, to stop it in Flink";
+  }
+  return "Flink to stop it with a savepoint";
+}
+
+// Says what the job waits for, whenever that changes.
+ExitCode wait_until_stopped(CommandContext& context, const std::string& name, Duration wait) {
+  const RetryTimer timer(wait);
+  for (std::string reported;;) {
+    const auto job = call_for_job(context, jobs::Info{name});
+    if (!job.ok() || job->job_status.state != jobs::JobState::kStopping) {
+      return print_response(context, job, [](const jobs::JobDetails& ended) {
+        return enum_name(ended.job_status.state) + "\n";
+      });
+    }
+    if (const std::string blocker = stop_blocker(*job);
+        std::exchange(reported, blocker) != blocker) {
+      context.io().error("The job waits for " + blocker + ".\n");
+    }
+    if (!timer.wait()) {
+      const std::string error(job->job_status.error);
+      return context.fail(Status(
+          Code::kTimeout, "the job is still stopping. If Flink is gone for good, add --force" +
+                              (error.empty() ? "" : ". Its last error: " + error)));
+    }
+  }
+}
+
 ExitCode cancel_job(CommandContext& context) {
-  return print_response(context, call_for_job(context, jobs::Cancel{context.arguments().words[0]}),
+  const Arguments& arguments = context.arguments();
+  const Result<Duration> wait =
+      parse_duration_flag(arguments.value("--wait").value_or("2m"), "--wait");
+  if (!wait.ok()) {
+    return context.usage_error(wait.status().message());
+  }
+  const auto answer = call_for_job(
+      context, jobs::Cancel{.job = arguments.words[0], .is_forced = arguments.has("--force")});
+  if (answer.ok() && answer->state == jobs::JobState::kStopping) {
+    return wait_until_stopped(context, arguments.words[0], *wait);
+  }
+  return print_response(context, answer,
                         [](const jobs::JobEndResult& job) { return enum_name(job.state) + "\n"; });
 }
 
@@ -269,6 +321,8 @@ constexpr FlagSpec kJobSubmitFlags[] = {
     {"--failures-max", "N", "give up after this many consecutive failures (default: 10)"},
     {"--from", "JOB", "start with the state of this job; under the same name, replace it"},
     {"--drop-state", "STEP,...", "with --from: these steps and sources may lose their state"},
+    {"--keep-state", "STEP,...",
+     "with --from: a rewrite of these steps' keys or tables is harmless"},
     {"--savepoint", "N", "with --from: the savepoint to start from (default: the last checkpoint)"},
     {"--parallel", "N", "threads that read the sources (default: 1)"},
     {"--runner", "flink=URL", "run the job in Apache Flink; add ,state=rocksdb for state on disk"},
@@ -276,6 +330,10 @@ constexpr FlagSpec kJobSubmitFlags[] = {
 
 constexpr FlagSpec kJobStatusFlags[] = {
     {"--pool", "POOL", "the worker pool of the job (default: 'default')"}};
+constexpr FlagSpec kJobCancelFlags[] = {
+    {"--pool", "POOL", "the worker pool of the job (default: 'default')"},
+    {"--wait", "DURATION", "how long to wait until a job in Flink has stopped (default: 2m)"},
+    {"--force", "", "end a job in Flink at once; for a Flink that will not come back"}};
 constexpr FlagSpec kResumeFlags[] = {
     {"--pool", "POOL", "the worker pool of the job (default: 'default')"},
     {"--parallel", "N", "threads that read the sources (default: as before)"}};
@@ -351,7 +409,9 @@ const Command kStreamCommands[] = {
      "Example:\n  quorate stream status clicks",
      kJobStatusFlags, 1, 1, stream_status},
     {"cancel", "JOB", "End a job. Its last checkpoint stays until the job is removed.",
-     "Example:\n  quorate stream cancel clicks", kJobStatusFlags, 1, 1, cancel_job},
+     "For a job in Flink, the command waits until the savepoint is recorded.\n"
+     "Example:\n  quorate stream cancel clicks",
+     kJobCancelFlags, 1, 1, cancel_job},
     {"resume", "JOB", "Restart a job that has ended, from its last checkpoint.",
      "A job without a checkpoint, such as one that was restored from a backup, runs from the\n"
      "beginning.\nExample:\n  quorate stream resume clicks",
@@ -502,6 +562,9 @@ std::string describe_job(const ReceivedJob& job) {
   std::string stall;
   if (!job.health.stalled_on.empty()) {
     stall = "stalled: it waits for " + escape_for_terminal(job.health.stalled_on) + "\n";
+  }
+  if (job_status.state == jobs::JobState::kStopping) {
+    stall = "it waits for " + stop_blocker(job) + "\n";
   }
   return escape_for_terminal(job.name) + ": " + enum_name(job_status.state) +
          (job_status.worker.empty() ? "" : " on " + escape_for_terminal(job_status.worker)) +

@@ -28,8 +28,11 @@ enum class JobState : uint8_t {
   kFinished = 2,  // the job has read all of its input
   kFailed = 3,    // a permanent error, or too many failures in a row
   kCancelled = 4,
+  kStopping = 5,  // the job was cancelled, but may still run in Flink; see JobRecord::is_stopping
 };
-[[nodiscard]] constexpr bool is_active(JobState state) { return state <= JobState::kRunning; }
+[[nodiscard]] constexpr bool is_active(JobState state) {
+  return state <= JobState::kRunning || state == JobState::kStopping;
+}
 
 // How an attempt to run a job has ended.
 enum class AttemptOutcome : uint8_t {
@@ -44,8 +47,8 @@ enum class AttemptOutcome : uint8_t {
 
 namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 5> kNamesOf<service::stream::JobState> = {
-    "waiting", "running", "finished", "failed", "cancelled"};
+inline constexpr std::array<std::string_view, 6> kNamesOf<service::stream::JobState> = {
+    "waiting", "running", "finished", "failed", "cancelled", "stopping"};
 template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<service::stream::AttemptOutcome> = {
     "finished", "broken", "fatal", "returned", "full"};
@@ -309,12 +312,16 @@ struct LeaveResult {
 // worker must stop any job that is not listed. If a listed job is not running there, the worker
 // must give up the assignment by sending EndAttempt with the outcome kReturned.
 struct HeartbeatResult {
+  static constexpr Verb kInternal = {.name = "heartbeat_result", .text = {}, .version = 1};
   struct Job {
+    static constexpr Rule kStopping = {.since = 1, .omit_default = true};
     std::string_view name = {};
     Token token = {};
+    bool is_stopping = false;  // the worker must stop the job in Flink, and then report kFinished
     static void fields(auto& self, auto& io) {
       io("name", self.name);
       io("token", self.token);
+      io("stopping", self.is_stopping, kStopping);
     }
     bool operator==(const Job&) const = default;
   };

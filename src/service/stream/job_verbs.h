@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
 #include <string_view>
 #include <tuple>
 #include <vector>
@@ -36,6 +37,23 @@ inline constexpr Rule kParallel = {
 
 // The format level from which a submission can replace a running job, and can be taken back.
 inline constexpr uint8_t kEditLevel = 4;
+// The format level that added the state kStopping, and the failures of a job in Flink.
+inline constexpr uint8_t kStoppingLevel = 5;
+
+// Submit has used up its versions, so the steps of `keep_state` travel in `drop_state`, each behind
+// this prefix. A worker of 0.3.0 ignores them.
+inline constexpr std::string_view kKeepStatePrefix = "keep:";
+[[nodiscard]] inline std::string with_kept_steps(std::string_view drop_state,
+                                                 std::string_view keep_state) {
+  std::string names(drop_state);
+  for (size_t i = 0; i < keep_state.size(); ++i) {
+    if (i == 0 || keep_state[i - 1] == ',') {
+      names.append(i == 0 ? "," : "").append(kKeepStatePrefix);
+    }
+    names += keep_state[i];
+  }
+  return names;
+}
 
 // Submits a job. The name of a job that has ended may be reused. The new job starts with empty
 // state unless `from_job` names a job whose state it takes over. A job that continues from its own
@@ -107,6 +125,13 @@ struct Submit {
       .text = "With `from`: the steps and sources that may lose their state, separated by commas.",
       .example = R"("totals")",
       .since = 3};
+  static constexpr Rule kKeepState = {
+      .max = limits::kStreamErrorBytesMax,
+      .text =
+          "With `from`: the steps that keep their state although their key or their fixed table "
+          "was rewritten, separated by commas.",
+      .example = R"("totals")",
+      .is_local = true};
 
   std::string_view job = {};
   std::string_view script = {};
@@ -123,6 +148,7 @@ struct Submit {
   // only later, so without this check an invalid script could destroy the old state.
   bool keeps_checkpoint = false;
   std::string_view drop_state = {};
+  std::string_view keep_state = {};
   static void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
     io("script", self.script, kScript);
@@ -136,8 +162,12 @@ struct Submit {
     io("held", self.hold_reason, kHoldReason);
     io("keeps_checkpoint", self.keeps_checkpoint, kKeepsCheckpoint);
     io("drop_state", self.drop_state, kDropState);
+    io("keep_state", self.keep_state, kKeepState);
   }
   [[nodiscard]] FieldError error() const {
+    if (!keep_state.empty() && from_job.empty()) {
+      return {Code::kInvalidArgument, "'keep_state' needs 'from'"};
+    }
     if (!drop_state.empty() && from_job.empty()) {
       return {Code::kInvalidArgument, "'drop_state' needs 'from'"};
     }
@@ -181,12 +211,22 @@ struct Cancel {
                                      "removed.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/jobs/{job...}/cancel",
-                                 .reply_field = "state"};
+                                 .reply_field = "state",
+                                 .version = 1,
+                                 .levels = {0, kStoppingLevel},
+                                 .details =
+                                     "A job in Flink has the state stopping until a worker has "
+                                     "stopped it there and recorded its savepoint."};
+  static constexpr Rule kForce = {
+      .text = "End a job in Flink at once. If Flink still runs the job, you must cancel it there.",
+      .since = 1};
   std::string_view job = {};
   std::string_view pool = kDefaultPool;
+  bool is_forced = false;
   static constexpr void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);
     io("pool", self.pool, kPool);
+    io("force", self.is_forced, kForce);
   }
   bool operator==(const Cancel&) const = default;
 };

@@ -54,6 +54,7 @@ struct ParsedTableKey {
 [[nodiscard]] bool parse_key(std::string_view key, ParsedTableKey& parsed_key);
 
 struct JobRecord {
+  static constexpr Rule kAppended = {.since = 1};
   JobStatus job_status = {};
   Progress progress = {};
   // Position among the jobs that wait for a worker; the smallest is assigned first. It is usually
@@ -61,12 +62,16 @@ struct JobRecord {
   uint64_t queue_position = 0;
   uint64_t interruptions = 0;  // how often the job lost its worker since its last checkpoint
   JobHealth health = {};
+  // The job was cancelled, and a worker must stop it in Flink. Until then it waits and runs like
+  // any other job, and only clients see the state kStopping.
+  bool is_stopping = false;
   static void fields(auto& self, auto& io) {
     io("course", self.job_status);
     io("progress", self.progress);
     io("turn", self.queue_position);
     io("interruptions", self.interruptions);
     JobHealth::fields(self.health, io);
+    io("stopping", self.is_stopping, kAppended);
   }
   bool operator==(const JobRecord&) const = default;
 };
@@ -101,11 +106,13 @@ struct WorkerRecord {
   Duration lease = {};
   Stamp lease_end = {};  // as last logged; heartbeats, which are not logged, extend the lease
   Stamp joined_at = {};
+  bool can_stop = false;  // see LeaseJobs
   static void fields(auto& self, auto& io) {
     io("slots", self.slots);
     io("lease", self.lease);
     io("lease_end", self.lease_end);
     io("joined_at", self.joined_at);
+    io("can_stop", self.can_stop, JobRecord::kAppended);
   }
   bool operator==(const WorkerRecord&) const = default;
 };

@@ -62,13 +62,34 @@ void end_attempt(JobRecord& job) {
   job.health.stalled_on = {};
 }
 
+void end_job(JobRecord& job, JobState state, Stamp now) {
+  end_attempt(job);
+  job.job_status.state = state;
+  job.job_status.resume_at = {};
+  job.job_status.ended_at = now;
+  job.is_stopping = false;
+}
+
+JobStatus visible_status(const JobRecord& job) {
+  JobStatus status = job.job_status;
+  if (job.is_stopping) {
+    status.state = JobState::kStopping;
+  }
+  return status;
+}
+
+Status still_stopping_error() {
+  return Status(Code::kPreconditionFailed,
+                "the job is still stopping in Flink; 'quorate stream cancel' waits for that");
+}
+
 // Returns true if the checkpoint shows that a job has recovered from its failures. Time alone does
 // not show that, because an attempt may hang for long before it fails.
 bool has_recovered(const JobRecord& job, const CommitCheckpoint& checkpoint,
                    const ApplyContext& context) {
   const bool has_progress = checkpoint.rows > job.progress.rows || checkpoint.load.lag == 0;
   return context.at - job.job_status.started_at > kBackoffResetInterval &&
-         (has_progress || context.level < kHealthLevel);
+         !checkpoint.is_status_only && (has_progress || context.level < kHealthLevel);
 }
 
 // Returns true if the job has completed a checkpoint since it was submitted.
@@ -124,8 +145,18 @@ bool State::is_in_flink(const PoolScopedName& job) const {
   return find(RecordKind::kSpec, job, spec) && !spec.runner.empty();
 }
 
+// A job may have a run in Flink once a worker has had it. So may a failed job, if a worker has
+// refused its edit or could not monitor it.
+bool State::may_run_in_flink(const PoolScopedName& scoped_name, const JobRecord& job) const {
+  const JobStatus& status = job.job_status;
+  if (job.progress.checkpoint == 0) {
+    return is_active(status.state) && status.attempt > 0 && is_in_flink(scoped_name);
+  }
+  return (is_active(status.state) || status.state == JobState::kFailed) && is_in_flink(scoped_name);
+}
+
 // Adds the job to stats_, and to the in-memory index that matches its state (jobs_by_worker_,
-// waiting_by_pool_ or timers_). If `add` is false, removes it from both.
+// a queue or timers_). If `add` is false, removes it from both.
 void State::update_indexes(std::string_view key, const JobRecord& job, bool add) {
   count_job(job, add, stats_);
   ParsedTableKey parsed_key;
@@ -148,9 +179,10 @@ void State::update_indexes(std::string_view key, const JobRecord& job, bool add)
                  key_of(RecordKind::kWorker, {scoped_name.pool, job.job_status.worker}),
                  std::string(scoped_name.name));
   } else if (job.job_status.state == JobState::kWaiting && job.job_status.resume_at == Stamp()) {
-    update_index(waiting_by_pool_, std::string(scoped_name.pool),
+    update_index(job.is_stopping ? stopping_by_pool_ : waiting_by_pool_,
+                 std::string(scoped_name.pool),
                  std::pair(job.queue_position, std::string(scoped_name.name)));
-    if (add) {
+    if (add && !job.is_stopping) {
       ++wake_count_;
       change_tags_.add({tag_of(scoped_name.pool)});
     }
@@ -222,7 +254,9 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   const bool exists = find(RecordKind::kJob, scoped_name, existing_job);
   const bool is_edit =
       context.level >= kEditLevel && command.from_job == command.job && !is_on_hold;
-  const bool was_running = exists && existing_job.job_status.state == JobState::kRunning;
+  if (existing_job.is_stopping && !is_on_hold) {
+    return still_stopping_error();
+  }
   if (exists && (is_on_hold || is_active(existing_job.job_status.state))) {
     (void)find(RecordKind::kSpec, scoped_name, existing_spec);
     existing_spec.previous_script = {};
@@ -263,12 +297,11 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   table_.erase(key_of(RecordKind::kReport, scoped_name));
   job.job_status.submitted_at = context.at;
   if (is_on_hold) {
-    job.job_status.state = JobState::kCancelled;
+    end_job(job, JobState::kCancelled, context.at);
     job.job_status.error = command.hold_reason;
-    job.job_status.ended_at = context.at;
   }
   job.queue_position = context.index.value();
-  if (was_running) {
+  if (existing_job.job_status.state == JobState::kRunning) {
     requeue_at_front(command.pool, job, context);
   }
   table_.put(key_of(RecordKind::kSpec, scoped_name), spec_bytes);
@@ -365,11 +398,21 @@ Answer State::run(const Cancel& command, const ApplyContext& context) {
   if (!find(RecordKind::kJob, scoped_name, job)) {
     return no_such_job();
   }
+  if (context.level >= kStoppingLevel && !command.is_forced && may_run_in_flink(scoped_name, job)) {
+    // The current attempt continues if it can, because it may be starting a run right now.
+    WorkerRecord worker;
+    if (job.job_status.state != JobState::kRunning ||
+        !find(RecordKind::kWorker, {command.pool, job.job_status.worker}, worker) ||
+        !worker.can_stop) {
+      requeue(job, context, {});
+    }
+    job.job_status.ended_at = {};
+    job.is_stopping = true;
+    save(scoped_name, job);
+    return JobEndResult{JobState::kStopping};
+  }
   if (is_active(job.job_status.state)) {
-    job.job_status.state = JobState::kCancelled;
-    end_attempt(job);
-    job.job_status.resume_at = {};
-    job.job_status.ended_at = context.at;
+    end_job(job, JobState::kCancelled, context.at);
     save(scoped_name, job);
     return JobEndResult{JobState::kCancelled};
   }
@@ -381,6 +424,9 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
   JobRecord job;
   if (!find(RecordKind::kJob, scoped_name, job)) {
     return no_such_job();
+  }
+  if (job.is_stopping) {
+    return still_stopping_error();
   }
   if (!is_active(job.job_status.state)) {
     return Status(Code::kPreconditionFailed, "the job has ended; submit it again");
@@ -408,6 +454,9 @@ Answer State::run(const Remove& command, const ApplyContext&) {
   JobRecord job;
   if (!find(RecordKind::kJob, scoped_name, job)) {
     return no_such_job();
+  }
+  if (job.is_stopping) {
+    return still_stopping_error();
   }
   if (is_active(job.job_status.state)) {
     return Status(Code::kPreconditionFailed, "the job has not ended; cancel it first");
@@ -480,14 +529,12 @@ Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
   record.slots = command.slots;
   record.lease = command.lease;
   record.lease_end = context.at + command.lease;
+  record.can_stop = command.can_stop;
   save(worker, record);
-  const auto assigned = jobs_by_worker_.find(key_of(RecordKind::kWorker, worker));
-  const auto waiting = waiting_by_pool_.find(command.pool);
-  if (waiting == waiting_by_pool_.end() ||
-      (assigned != jobs_by_worker_.end() && assigned->second.size() >= command.slots)) {
+  const std::string name = next_job(command);
+  if (name.empty()) {
     return LeasedJobs{};
   }
-  const std::string name = waiting->second.begin()->second;
   const PoolScopedName scoped_name{command.pool, name};
   JobRecord job;
   (void)find(RecordKind::kJob, scoped_name, job);
@@ -516,6 +563,22 @@ Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
     (void)find(RecordKind::kCheckpoint, scoped_name, assignment.checkpoint);
   }
   return LeasedJobs{{assignment}};
+}
+
+// A worker stops one job beyond its slots, or `cancel` would wait for ever in a full pool.
+std::string State::next_job(const LeaseJobs& command) const {
+  const auto assigned =
+      jobs_by_worker_.find(key_of(RecordKind::kWorker, {command.pool, command.worker}));
+  const size_t used_slots = assigned == jobs_by_worker_.end() ? 0 : assigned->second.size();
+  if (const auto stopping = stopping_by_pool_.find(command.pool);
+      stopping != stopping_by_pool_.end() && command.can_stop && used_slots <= command.slots) {
+    return stopping->second.begin()->second;
+  }
+  if (const auto waiting = waiting_by_pool_.find(command.pool);
+      waiting != waiting_by_pool_.end() && used_slots < command.slots) {
+    return waiting->second.begin()->second;
+  }
+  return "";
 }
 
 Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) {
@@ -557,9 +620,12 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
   if (!command.url.empty()) {  // Flink measures the job and restarts it by itself
     progress.rows_per_second = command.rows_per_second;
     job.job_status.error = command.last_error;
+    job.job_status.failures = std::max(job.job_status.failures, command.failures);
   }
   progress.checkpoint = command.number;
-  progress.checkpoint_at = context.at;
+  if (!command.is_status_only || !has_own_checkpoint(job)) {
+    progress.checkpoint_at = context.at;
+  }
   progress.state_bytes = std::max<uint64_t>(command.bytes, command.state.size());
   progress.rows = command.rows;
   progress.event_time = event_stamp(command.event_time);
@@ -586,10 +652,12 @@ void State::save_report(const PoolScopedName& job, const CommitCheckpoint& comma
   if (!checkpoints.empty()) {
     checkpoints.back().duration = command.load.checkpoint_time;
   }
-  checkpoints.push_back({.number = command.number,
-                         .completed_at = now,
-                         .bytes = std::max<uint64_t>(command.bytes, command.state.size()),
-                         .is_full = !command.is_incremental});
+  if (!command.is_status_only) {
+    checkpoints.push_back({.number = command.number,
+                           .completed_at = now,
+                           .bytes = std::max<uint64_t>(command.bytes, command.state.size()),
+                           .is_full = !command.is_incremental});
+  }
   if (checkpoints.size() > limits::kStreamCheckpointsListedMax) {
     checkpoints.erase(checkpoints.begin());
   }
@@ -664,7 +732,7 @@ Answer State::run(const EndAttempt& command, const ApplyContext& context) {
     return JobEndResult{JobState::kWaiting};
   }
   if (command.outcome == AttemptOutcome::kFinished) {
-    job_status.state = JobState::kFinished;
+    job_status.state = job.is_stopping ? JobState::kCancelled : JobState::kFinished;
   } else {
     JobSpec spec;
     (void)find(RecordKind::kSpec, scoped_name, spec);
@@ -678,14 +746,13 @@ Answer State::run(const EndAttempt& command, const ApplyContext& context) {
     const bool is_permanent =
         (command.outcome == AttemptOutcome::kFatal && !MUTANT(stream_retries_fatal_errors)) ||
         job_status.failures > spec.failures_max;
-    job_status.state = is_permanent ? JobState::kFailed : JobState::kWaiting;
+    job_status.state = is_permanent && !job.is_stopping ? JobState::kFailed : JobState::kWaiting;
   }
   const bool failed = command.outcome != AttemptOutcome::kFinished;
   if (job_status.state == JobState::kWaiting) {
     requeue(job, context, backoff_after(job_status.failures));
   } else {
-    end_attempt(job);
-    job_status.ended_at = context.at;
+    end_job(job, job_status.state, context.at);
   }
   const JobState state = job_status.state;
   save(scoped_name, job);
@@ -856,7 +923,7 @@ Answer State::answer(const Info& query) const {
   const JobSpec spec = decode_record<JobSpec>(*table_.find(key_of(RecordKind::kSpec, scoped_name)));
   JobDetails details{.name = query.job,
                      .pool = query.pool,
-                     .job_status = job.job_status,
+                     .job_status = visible_status(job),
                      .progress = job.progress,
                      .interval = spec.interval,
                      .parallelism = spec.parallelism,
@@ -908,8 +975,8 @@ Answer State::answer(const List& query) const {
         job.progress.load.sources.clear();
         job.job_status.error = job.job_status.error.substr(0, kShortErrorBytes);
       }
-      page.jobs.push_back({parsed_key.scoped_name.name, parsed_key.scoped_name.pool, job.job_status,
-                           job.progress, job.health});
+      page.jobs.push_back({parsed_key.scoped_name.name, parsed_key.scoped_name.pool,
+                           visible_status(job), job.progress, job.health});
     }
   }
   return page;
@@ -946,7 +1013,8 @@ Answer State::answer(const Heartbeat& query) const {
   if (const auto assigned = jobs_by_worker_.find(key); assigned != jobs_by_worker_.end()) {
     for (const std::string& name : assigned->second) {
       const auto record = table_.find(key_of(RecordKind::kJob, {query.pool, name}));
-      heartbeat_result.jobs.push_back({name, decode_record<JobRecord>(*record).job_status.token});
+      const JobRecord job = decode_record<JobRecord>(*record);
+      heartbeat_result.jobs.push_back({name, job.job_status.token, job.is_stopping});
     }
   }
   return heartbeat_result;
@@ -977,6 +1045,7 @@ void State::restore_begin() {
   table_.restore_begin();
   timers_.clear();
   waiting_by_pool_.clear();
+  stopping_by_pool_.clear();
   jobs_by_worker_.clear();
   job_count_ = worker_count_ = 0;
   stats_ = {};
@@ -1052,6 +1121,7 @@ void State::check_invariants() const {
       ASSERT(table_.find(key_of(RecordKind::kSpec, parsed_key.scoped_name)).has_value());
       ASSERT((job_status.state == JobState::kRunning) == !job_status.token.none());
       ASSERT(job_status.state == JobState::kRunning || job.health.stalled_on.empty());
+      ASSERT(!job.is_stopping || is_active(job_status.state));
       if (job_status.state == JobState::kRunning) {
         ++running_count;
         const std::string worker =
@@ -1070,8 +1140,10 @@ void State::check_invariants() const {
   }
   ASSERT(jobs == job_count_ && workers == worker_count_ &&
          timers_.size() == workers + backoff_count);
-  for (const auto& [pool, job_set] : waiting_by_pool_) {
-    waiting -= job_set.size();
+  for (const Queues* const queues : {&waiting_by_pool_, &stopping_by_pool_}) {
+    for (const auto& [pool, job_set] : *queues) {
+      waiting -= job_set.size();
+    }
   }
   for (const auto& [worker, job_set] : jobs_by_worker_) {
     running_count -= job_set.size();

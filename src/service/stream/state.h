@@ -8,6 +8,7 @@
 //   2. Checkpoints of a job are numbered without gaps, and an attempt starts from the newest one.
 //   3. The worker of a running job is registered.
 //   4. timers_ has one timer for each worker's lease and each failed job's backoff, and no others.
+//   5. A stopping job has not ended, and is given only to a worker that can stop it.
 #pragma once
 
 #include <cstdint>
@@ -122,6 +123,10 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   [[nodiscard]] Status check_capacity(uint64_t bytes,
                                       std::initializer_list<std::string> replaced = {}) const;
   [[nodiscard]] bool is_in_flink(const PoolScopedName& job) const;
+  [[nodiscard]] bool may_run_in_flink(const PoolScopedName& scoped_name,
+                                      const JobRecord& job) const;
+  // Returns the name of the job that the worker should get, or "".
+  [[nodiscard]] std::string next_job(const LeaseJobs& command) const;
   [[nodiscard]] Status check_checkpoint_preserved(const Submit& command) const;
   [[nodiscard]] Status set_initial_state(const Submit& command, const PoolScopedName& job,
                                          JobRecord& record);
@@ -156,7 +161,10 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   JobStats stats_;  // without its totals; the console asks for it every second
   // The jobs of each pool that wait for a worker, as pairs of queue position
   // (JobRecord::queue_position) and job name.
-  std::map<std::string, std::set<std::pair<uint64_t, std::string>>, std::less<>> waiting_by_pool_;
+  using Queues = std::map<std::string, std::set<std::pair<uint64_t, std::string>>, std::less<>>;
+  Queues waiting_by_pool_;
+  // The same for stopping jobs. They wake no worker, because one of 0.3.0 would ask in vain.
+  Queues stopping_by_pool_;
   // The names of the running jobs, by the table key of their worker.
   std::map<std::string, std::set<std::string>, std::less<>> jobs_by_worker_;
   uint64_t wake_count_ = 0;

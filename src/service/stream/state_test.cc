@@ -55,7 +55,7 @@ class StreamScript final : public MachineScript<State> {
       return Rescale{.job = line.arg(0), .parallelism = testing::parse_number(line.arg(1))};
     }
     if (line.verb == "cancel") {
-      return Cancel{.job = line.arg(0)};
+      return Cancel{.job = line.arg(0), .is_forced = line.option_number("force", 0) != 0};
     }
     if (line.verb == "remove") {
       return Remove{.job = line.arg(0)};
@@ -64,7 +64,9 @@ class StreamScript final : public MachineScript<State> {
       return Savepoint{.job = line.arg(0), .savepoint_to_drop = line.option_number("drop", 0)};
     }
     if (line.verb == "take") {
-      return LeaseJobs{.worker = line.arg(0), .slots = line.option_number("slots", 1)};
+      return LeaseJobs{.worker = line.arg(0),
+                       .slots = line.option_number("slots", 1),
+                       .can_stop = line.option_number("can_stop", 0) != 0};
     }
     if (line.verb == "complete") {
       const Token token(testing::parse_number(line.arg(2)));
@@ -75,7 +77,10 @@ class StreamScript final : public MachineScript<State> {
                               .location = text_of(line, "place"),
                               .state = text_of(line, "state"),
                               .rows = line.option_number("rows", 0),
-                              .load = {.lag = line.option_number("lag", 0)}};
+                              .load = {.lag = line.option_number("lag", 0)},
+                              .url = text_of(line, "url"),
+                              .failures = line.option_number("failures", 0),
+                              .is_status_only = line.option_number("status_only", 0) != 0};
     }
     if (line.verb == "report") {
       return ReportHealth{.worker = line.arg(0),
@@ -192,8 +197,10 @@ class StreamScript final : public MachineScript<State> {
   }
   std::string show(const JobDetails& job) {
     const JobHealth& health = job.health;
+    const auto age = static_cast<uint64_t>((now() - job.progress.checkpoint_at).millis());
     const auto p99 = static_cast<uint64_t>(health.latency_p99.millis());
     return show(job.job_status, job.progress) +
+           (job.report.url.empty() ? "" : ", checkpoint age " + text(age) + "ms") +
            (health.stalled_on.empty() ? "" : ", stalled on " + std::string(health.stalled_on)) +
            (p99 == 0 ? "" : ", p99 " + text(p99) + "ms");
   }
@@ -216,6 +223,7 @@ class StreamScript final : public MachineScript<State> {
     std::string printed = "alive";
     for (const HeartbeatResult::Job& job : answer.jobs) {
       printed += ", has " + std::string(job.name) + " " + text(job.token.value());
+      printed += job.is_stopping ? " to stop" : "";
     }
     return printed;
   }
@@ -228,7 +236,7 @@ class StreamScript final : public MachineScript<State> {
 };
 
 TEST(stream_state, behaviour_matches_the_transcripts) {
-  state::expect_steps(8'952, [] {
+  state::expect_steps(10'606, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<StreamScript>(); });
   });
 }

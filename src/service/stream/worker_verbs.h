@@ -50,6 +50,8 @@ struct LeaseJobs {
                                  .rights = kWorkerRights,
                                  .http = "POST /v1/stream-workers/{worker...}/take",
                                  .reply_field = "jobs",
+                                 .version = 1,
+                                 .levels = {0, kStoppingLevel},
                                  .hooks = {.is_empty = true, .undo = true},
                                  .audience = verb::Audience::kOwnPrograms};
   static constexpr Rule kSlots = {.min = 1,
@@ -61,15 +63,19 @@ struct LeaseJobs {
       .max = 3'600'000,
       .text = "The worker expires after this time without a heartbeat (default: 1s).",
       .example = R"("1s")"};
+  static constexpr Rule kCanStop = {.text = "The worker also takes jobs that are stopping.",
+                                    .since = 1};
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;
   uint64_t slots = 1;
   Duration lease = Duration::seconds(1);
+  bool can_stop = false;
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkerPool);
     io("slots", self.slots, kSlots);
     io("lease", self.lease, kLease);
+    io("can_stop", self.can_stop, kCanStop);
   }
   [[nodiscard]] static bool is_empty(const LeasedJobs& answer) { return answer.jobs.empty(); }
   [[nodiscard]] inline EndAttempt undo(const LeasedJobs& answer) const;
@@ -77,8 +83,8 @@ struct LeaseJobs {
 };
 
 // Commits a checkpoint. It is idempotent, and fails with lease_lost if the job was reassigned or
-// has ended. As an exception, a job in Flink takes a savepoint after it was cancelled, which its
-// last worker may still commit.
+// has ended. As an exception, the last worker of a job in Flink may still commit a savepoint after
+// the job was cancelled by force, or before kStoppingLevel.
 struct CommitCheckpoint {
   using Answer = CommitResult;
   static constexpr Verb kVerb = {.name = "complete",
@@ -88,6 +94,8 @@ struct CommitCheckpoint {
                                  .rights = kWorkerRights,
                                  .http = "POST /v1/stream-workers/{worker...}/complete",
                                  .reply_field = "keep",
+                                 .version = 1,
+                                 .levels = {0, kStoppingLevel},
                                  .hooks = {.error = true},
                                  .audience = verb::Audience::kOwnPrograms};
   static constexpr Rule kNumber = {
@@ -125,6 +133,11 @@ struct CommitCheckpoint {
   static constexpr Rule kLastError = {
       .max = limits::kStreamErrorBytesMax,
       .text = "For a job in Flink: the last error after which Flink restarted it."};
+  static constexpr Rule kFailures = {.text = "For a job in Flink: its consecutive failures there.",
+                                     .since = 1};
+  static constexpr Rule kStatusOnly = {
+      .text = "For a job in Flink: it has completed no checkpoint there since the last request.",
+      .since = 1};
 
   struct PartitionLag {
     std::string_view name = {};
@@ -155,6 +168,8 @@ struct CommitCheckpoint {
   std::string_view url = {};
   uint64_t rows_per_second = 0;
   std::string_view last_error = {};
+  uint64_t failures = 0;
+  bool is_status_only = false;
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkerPool);
@@ -173,6 +188,8 @@ struct CommitCheckpoint {
     io("url", self.url, kUrl);
     io("rate", self.rows_per_second, kRowsPerSecond);
     io("last_error", self.last_error, kLastError);
+    io("failures", self.failures, kFailures);
+    io("status_only", self.is_status_only, kStatusOnly);
   }
   // A worker reports the job's metrics with each checkpoint. This estimates their encoded size,
   // which is limited. A percentage takes one byte, a step index up to two bytes, and any other

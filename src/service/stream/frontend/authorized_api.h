@@ -5,6 +5,7 @@
 #pragma once
 
 #include <concepts>
+#include <string>
 #include <utility>
 
 #include "service/stream/state.h"
@@ -33,6 +34,8 @@ class AuthorizedApi final : public verb::Api<State> {
       // must have the same encoding. A held submission never replaces a job.
       const bool resumes = request.from_job == request.job && request.savepoint == 0;
       submit.keeps_checkpoint = !resumes && request.hold_reason.empty();
+      const std::string steps = with_kept_steps(request.drop_state, request.keep_state);
+      submit.drop_state = steps;
       return verb::Api<State>::call(submit, options, std::move(done));
     } else {
       if constexpr (std::same_as<V, CommitCheckpoint>) {
