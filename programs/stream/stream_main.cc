@@ -52,6 +52,7 @@ Options of run and bench:
   --checkpoints DIRECTORY   save checkpoints there, and resume from the newest one
   --interval MILLISECONDS   time between checkpoints (default: 1000)
   --drop-state STEP,...     these steps and sources may lose their state after an edit
+  --keep-state STEP,...     a rewrite of these steps' keys or fixed tables is harmless
   --parallel N              number of threads that read the sources (default: 1)
   --cluster HOST:PORT,...   the Redis ports of the cluster that has the tables
   --python PROGRAM          the interpreter for functions in Python (default: python3)
@@ -185,6 +186,7 @@ struct Options {
 // Parses the arguments. Returns an error message, or "" on success.
 std::string parse_options(const std::vector<std::string>& args, Options& options) {
   std::string memory;
+  std::string keep_state;
   for (size_t i = 0; i < args.size(); ++i) {
     if (!args[i].starts_with("--")) {
       options.scripts.push_back(args[i]);
@@ -196,6 +198,7 @@ std::string parse_options(const std::vector<std::string>& args, Options& options
         {"--python", &options.worker.python},
         {"--memory", &memory},
         {"--drop-state", &options.drop_state},
+        {"--keep-state", &keep_state},
         {"--pool", &options.worker.pool},
         {"--to", &options.export_options.directory},
         {"--savepoint", &options.export_options.savepoint},
@@ -226,9 +229,10 @@ std::string parse_options(const std::vector<std::string>& args, Options& options
       return args[i - 1] + " must be a number above 0, not " + value;
     }
   }
+  options.drop_state = quorate::service::stream::with_kept_steps(options.drop_state, keep_state);
   if (!options.drop_state.empty() &&
       (options.worker.checkpoint_location.empty() || options.scripts.empty())) {
-    return "--drop-state needs a script and --checkpoints";
+    return "--drop-state and --keep-state need a script and --checkpoints";
   }
   options.worker.memory_bytes = quorate::parse_size(memory).value_or(0);
   if (memory.empty() || options.worker.memory_bytes >= kMemoryBytesMin) {
@@ -417,9 +421,9 @@ quorate::Status check_against_cluster(const quorate::stream::JobPlan& plan,
 }
 
 // Validates scripts for `quorate stream submit`. `args` has the name and the size in bytes of each
-// script, optionally followed by the runner. The scripts are read from standard input. Three names
-// stand for other inputs: --from is the `state` of a checkpoint, --drop-state the value of that
-// flag, and each --volatile the name of a volatile keyspace.
+// script, optionally followed by the runner. The scripts are read from standard input. Four names
+// stand for other inputs: --from is the `state` of a checkpoint, --drop-state and --keep-state are
+// the values of those flags, and each --volatile is the name of a volatile keyspace.
 int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
   std::vector<quorate::stream::SqlScript> scripts;
   ClusterFacts facts;
@@ -430,7 +434,8 @@ int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
     }
     std::string text(size, '\0');
     std::cin.read(text.data(), static_cast<std::streamsize>(size));
-    if (args[i] == "--from" || args[i] == "--drop-state" || args[i] == "--volatile") {
+    if (args[i] == "--from" || args[i] == "--drop-state" || args[i] == "--keep-state" ||
+        args[i] == "--volatile") {
       facts.emplace(args[i], std::move(text));
     } else {
       scripts.push_back({args[i], std::move(text)});
@@ -445,8 +450,10 @@ int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
   const auto fact = [&facts](const std::string& name) {
     return facts.contains(name) ? facts.find(name)->second : "";
   };
+  const std::string drop_state =
+      quorate::service::stream::with_kept_steps(fact("--drop-state"), fact("--keep-state"));
   if (std::cin && is_for_flink) {
-    const quorate::Status status = check_flink_job(scripts, fact("--from"), fact("--drop-state"));
+    const quorate::Status status = check_flink_job(scripts, fact("--from"), drop_state);
     if (!status.ok()) {
       return fail(status);
     }
@@ -457,9 +464,9 @@ int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
     return kExitUsage;
   }
   (*engine)->enable_validation_mode();
-  const auto job = Job::make(
-      {.scripts = scripts, .output = OutputMode::kReject, .drop_state = fact("--drop-state")},
-      std::move(*engine));
+  const auto job =
+      Job::make({.scripts = scripts, .output = OutputMode::kReject, .drop_state = drop_state},
+                std::move(*engine));
   if (!job.ok()) {
     return fail(job.status());
   }

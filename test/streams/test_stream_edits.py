@@ -2,7 +2,9 @@
 """A job keeps its state through edits and releases, and never drops it without being told to."""
 import datetime
 import json
+import os
 import pathlib
+import re
 import shutil
 import subprocess
 import sys
@@ -13,7 +15,7 @@ from checksum import crc32c
 from quorate import streams
 from stream_cluster import Workers, quorate, status
 from stream_edits import EDITS, edited_job, expected_rows
-from stream_engine import ENGINE, NEEDS_ENGINE
+from stream_engine import ENGINE, NEEDS_ENGINE, ROOT
 from stream_python import BEGIN
 from stream_redis import add, client, cluster
 from waiting import wait_until
@@ -103,6 +105,121 @@ def test_an_edit_that_would_lose_state_is_refused(tmp_path, cluster, client, wor
                       "--drop-state", "totals")
     assert done.returncode == 0, done.stderr
     send(2)
+
+
+# Each view has a text for $, an edit that changes what its state means, and the reason.
+KEY, TABLE = "computes its key differently", "holds results of a fixed table that has changed"
+KEYED = "(SELECT $ AS g, * FROM e)"
+MEANINGS = {
+    "alias": (f"SELECT g, count(*) FROM {KEYED} GROUP BY g", "k", "n", KEY),
+    "swapped": ("SELECT g, h, count(*) FROM (SELECT $ FROM e) GROUP BY g, h",
+                "k AS g, n AS h", "n AS g, k AS h", KEY),
+    "lambdas": (f"SELECT g, count(*) FROM {KEYED} GROUP BY g",
+                "list_apply([k], lambda x: x + 1)", "list_apply([k], lambda x: x + 2)", KEY),
+    "branch": ("SELECT g, count(*) FROM (SELECT k AS g FROM e UNION ALL SELECT $ FROM t) "
+               "GROUP BY g", "k", "n", KEY),
+    "joined": (f"SELECT g FROM {KEYED} JOIN t ON g = t.k", "k", "n", KEY),
+    "outer_joined": (f"SELECT g, t.m FROM {KEYED} LEFT JOIN t ON g = t.k", "k", "n", KEY),
+    "sessions": (f"WITH a AS {KEYED} SELECT g, window_end, count(*) "
+                 "FROM session(a, seen, INTERVAL 1 SECOND, g) GROUP BY ALL", "k", "n", KEY),
+    "distincts": (f"SELECT DISTINCT g FROM {KEYED}", "k", "n", KEY),
+    "ranks": (f"SELECT row_number() OVER (PARTITION BY g ORDER BY seen) FROM {KEYED}", "k + 1",
+              "k + 2", KEY),
+    "listed": ("SELECT r, sum(s) FROM (SELECT k, sum(n) AS s FROM e GROUP BY k) "
+               "JOIN (VALUES (1, $)) f(k, r) USING (k) GROUP BY r", "1", "2", TABLE),
+    "fixed_side": ("SELECT r, n FROM (VALUES (1, $)) f(k, r) LEFT JOIN e USING (k)", "1", "2",
+                   TABLE)}
+DEFINITIONS = """
+CREATE TABLE e (k BIGINT, n BIGINT, seen TIMESTAMP, c BIGINT AS (k % 10))
+  WITH (connector = 'stream', watermark = 'seen');
+CREATE FUNCTION f(k BIGINT) RETURNS BIGINT LANGUAGE python AS $$f = lambda k: k % 20$$;
+CREATE MATERIALIZED VIEW shared AS SELECT k % 30 AS g FROM e;
+CREATE TABLE shops (k BIGINT, region VARCHAR);
+CREATE VIEW computed AS SELECT c, count(*) FROM e GROUP BY c;
+CREATE VIEW called AS SELECT g, count(*) FROM (SELECT f(k) AS g FROM e) GROUP BY g;
+CREATE VIEW viewed AS SELECT g, count(*) FROM shared GROUP BY g;
+CREATE VIEW sums AS SELECT k, sum(n) AS s FROM e GROUP BY k;
+CREATE VIEW regions AS SELECT region, sum(s) FROM sums JOIN shops USING (k) GROUP BY region;
+"""
+
+
+def test_an_edit_that_changes_what_state_means_is_refused(tmp_path, cluster, client, workers):
+    def script(is_edited):
+        text = DEFINITIONS + "".join(
+            f"CREATE VIEW {view} AS {query.replace('$', texts[is_edited])};\n"
+            for view, (query, *texts) in MEANINGS.items())
+        text += "".join(f"CREATE MATERIALIZED VIEW {view}_out WITH (connector = 'stream') "
+                        f"AS FROM {view};\n" for view in reasons)
+        text += "INSERT INTO shops VALUES (1, 'north');"
+        return text.replace("k % ", "n % ").replace("k: n", "k: -k").replace(
+            "north", "south") if is_edited else text
+
+    reasons = {"computed": KEY, "called": KEY, "viewed": KEY, "regions": TABLE,
+               **{view: case[-1] for view, case in MEANINGS.items()}}
+    assert submit_sql(cluster, tmp_path, script(False)).returncode == 0
+    add(client, "e", [{"k": 1, "n": 1, "seen": str(BEGIN)}])
+    wait_until(lambda: (seen := status(cluster, "sums"))["rows"] or seen.get("error"))
+    assert not status(cluster, "sums").get("error")
+    done = submit_sql(cluster, tmp_path, script(True), "--from", "sums")
+    assert not [view for view, reason in reasons.items()
+                if not re.search(f"step {view}(_out)? {reason}", done.stderr)], done.stderr
+    assert quorate(cluster, "cancel", "sums").returncode == 0
+    done = submit_sql(cluster, tmp_path, "-- a comment\n" + script(False), "--from", "sums")
+    assert done.returncode == 0, done.stderr
+
+
+def test_a_harmless_rewrite_of_a_key_keeps_the_state(tmp_path, cluster, client, workers):
+    assert submit_sql(cluster, tmp_path, totals()).returncode == 0
+    add(client, "t", [{"k": 7, "n": 1}])
+    wait_until(lambda: client.get("out:7") == "1")
+    rewritten, options = totals(key="abs(k)"), ("--from", "sums", "--keep-state", "other,totals")
+    assert "--keep-state totals" in submit_sql(cluster, tmp_path, rewritten, *options[:2]).stderr
+    assert "has changed" in submit_sql(cluster, tmp_path, totals(value="max(n)"), *options).stderr
+    assert submit_sql(cluster, tmp_path, rewritten, *options).returncode == 0
+    add(client, "t", [{"k": 7, "n": 1}])
+    wait_until(lambda: client.get("out:7") == "2")
+
+
+@pytest.mark.parametrize("parallel", [1, 2])
+@pytest.mark.parametrize("kind", ["process", "window"])
+def test_the_older_rows_of_a_new_source_are_late(cluster, client, workers, kind, parallel):
+    def submit(sources, more="", **options):
+        job = streams.Job("cards")
+        rows, *others = (job.source(name, {"card": str, "amount": int, "at": datetime.datetime},
+                                    time="at", connector="stream") for name in sources)
+        keyed = (rows.union(*others) if others else rows).key_by("card")
+        rows = (keyed.process(lambda row, _: [row]) if kind == "process"
+                else keyed.window(streams.tumble(5)).aggregate(n=streams.count()))
+        rows.sink("out", connector="stream")
+        submitted.submit(job.sql() + more, interval=0.02, parallel=parallel, **options)
+
+    for source, times in (("a", range(11)), ("b", range(5, 13))):
+        add(client, source, [{"card": "x", "at": str(BEGIN + datetime.timedelta(seconds=n))}
+                             for n in times])
+    with streams.SubmittedJob("cards", f"127.0.0.1:{cluster.running()[0].http}") as submitted:
+        submit("a")
+        wait_until(lambda: client.xlen("out") == (10 if kind == "process" else 2))
+        submit("ab", "CREATE MATERIALIZED VIEW late WITH (connector = 'stream') AS FROM b_late;",
+               state_of="cards")
+        wait_until(lambda: submitted.status()["rows"] == 19 and client.xlen("late") == 5)
+        assert submitted.status()["late"] == 5
+
+
+def test_the_fingerprint_of_a_function_is_the_same_in_every_python(tmp_path):
+    """Checkpoints contain these fingerprints. QUORATE_PYTHONS may name further interpreters."""
+    (tmp_path / "job.py").write_text("""
+import datetime, operator, re
+from quorate.shipping import source_of
+SHOPS, WORD, DAY = {"a", "b", "c", "d"}, re.compile("[a-z]+"), datetime.date(2026, 1, 1)
+def key(row, first=operator.itemgetter(0), *, width=3):
+    'A docstring.'
+    for name, value in [(one, row[one]) for one in row if one in SHOPS]:
+        yield f"{first(name)!r:>{width}}{value[1:]}", WORD, DAY, lambda: None
+print(source_of(key)[1])""")
+    for seed, python in enumerate([sys.executable] * 2 + os.getenv("QUORATE_PYTHONS", "").split()):
+        assert "5be8f28d14d7\n" == subprocess.check_output(
+            [python, tmp_path / "job.py"], text=True,
+            env={"PYTHONPATH": str(ROOT / "clients/python"), "PYTHONHASHSEED": str(seed)})
 
 
 def test_submit_status_and_cancel_say_what_is_in_the_way(tmp_path, cluster, client):

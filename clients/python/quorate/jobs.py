@@ -30,6 +30,7 @@ class InitialState(TypedDict, total=False):
     state_of: Optional[str]
     savepoint: Optional[int]
     drop_state: Sequence[str]  # the steps and sources that may lose their state
+    keep_state: Sequence[str]  # the steps whose key or fixed table was only rewritten
 
 
 def listed_names(names: Sequence[str]) -> str:
@@ -51,11 +52,12 @@ class SubmittedJob(Connected):
         runs in Apache Flink."""
         state_of, savepoint = state.pop("state_of", None), state.pop("savepoint", None)
         drop_state = listed_names(state.pop("drop_state", ())) or None
+        keep_state = listed_names(state.pop("keep_state", ())) or None
         if state:
             raise TypeError(f"submit() has no option {', '.join(state)}")
         body = {"script": script, "parallel": parallel, "from": state_of, "savepoint": savepoint,
                 "interval": None if interval is None else duration(interval), "runner": runner,
-                "drop_state": drop_state}
+                "drop_state": drop_state, "keep_state": keep_state}
         self._post("submit", {name: value for name, value in body.items() if value is not None})
 
     def status(self) -> Dict[str, Any]:
@@ -75,8 +77,16 @@ class SubmittedJob(Connected):
             time.sleep(_POLL)
         return status
 
-    def cancel(self) -> None:
-        self._post("cancel", {})
+    def cancel(self, timeout: Optional[float] = 120, *, force: bool = False) -> None:
+        """Ends the job. For a job in Flink, it waits until the savepoint is recorded, or raises
+        TimedOut. `force` ends such a job at once, and is for a Flink that will not come back."""
+        deadline = deadline_of(timeout)
+        status = self._post("cancel", {"force": True} if force else {})
+        while status["state"] == "stopping":
+            if deadline is not None and time.monotonic() >= deadline:
+                raise TimedOut("the job is still stopping: it waits for a worker or for Flink")
+            time.sleep(_POLL)
+            status = self.status()
 
     def rescale(self, parallel: int) -> None:
         """Changes how many threads read the sources. The job keeps its state."""
@@ -94,12 +104,14 @@ class SubmittedJob(Connected):
         self._transport.ask(self._keys.write("DELETE", self._path, json_of, {"pool": self._pool}))
 
     def _facts(self, state_of: Optional[str], savepoint: Optional[int],
-               drop_state: Sequence[str]) -> List[Tuple[str, bytes]]:
+               drop_state: Sequence[str], keep_state: Sequence[str]) -> List[Tuple[str, bytes]]:
         """Returns what the engine needs to check a script. The worker checks what is missing."""
         def get(path: str, **query: Any) -> Any:
             return self._transport.ask(self._keys.read("GET", path, json_of, query=query))
 
         facts = [("--drop-state", listed_names(drop_state).encode())]
+        if keep_state:
+            facts.append(("--keep-state", listed_names(keep_state).encode()))
         with contextlib.suppress(Error):
             if state_of is not None:
                 saved = get(f"/v1/jobs/{urllib.parse.quote(state_of, safe='')}/state",

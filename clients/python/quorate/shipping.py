@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import ast
 import copy
+import copyreg
 import dis
+import hashlib
 import inspect
 import linecache
 import pickle
 import pickletools
 import sys
 import types
-from typing import Any, Dict, Iterator, List, Set, Tuple, Union
+from typing import Any, Dict, Iterator, List, Mapping, Set, Tuple, Union
 
 Definition = Union[ast.FunctionDef, ast.Lambda]
 
@@ -41,13 +43,51 @@ def _step_load(name, *lines):
 """
 
 
-def source_of(function: Any) -> str:
-    """Returns an expression that evaluates to a copy of the function, in a module with LOADER."""
+def source_of(function: Any) -> Tuple[str, str]:
+    """Returns an expression that evaluates to a copy of the function, in a module with LOADER, and
+    a fingerprint of its code and its values. Checkpoints store the fingerprint, so it must not
+    depend on the version of Python, nor on the function's name, layout or place."""
     is_named = isinstance(function, types.FunctionType) and function.__name__.isidentifier()
     name = function.__name__ if is_named else "_function"
     module = Module()
     module.add(name, function)
-    return f"_step_load({name!r},\n" + "".join(f"    {line!r},\n" for line in module.lines) + ")"
+    source = f"_step_load({name!r},\n" + "".join(f"    {line!r},\n" for line in module.lines) + ")"
+    contents = _canonical((module.contents.pop(name), module.contents))
+    return source, hashlib.sha256(contents.encode()).hexdigest()[:12]
+
+
+def _canonical(value: Any, parents: Tuple[int, ...] = ()) -> str:
+    """Returns a text for a value or a syntax tree. Unlike those of pickle and ast.dump(), it is the
+    same in every process and version of Python."""
+    def each(items: Any) -> List[str]:
+        return [_canonical(one, (*parents, id(value))) for one in items]
+
+    if value is None or value is ... or type(value) in (str, bytes, int, bool, float, complex):
+        return ascii(value)
+    if id(value) in parents:
+        return "cycle"
+    if isinstance(value, (type, types.FunctionType, types.BuiltinFunctionType, types.ModuleType)):
+        return value.__name__
+    if isinstance(value, ast.AST):
+        parts = [value.__class__.__name__, *each(_fields_of(value))]
+    elif isinstance(value, (Mapping, set, frozenset)):
+        parts = sorted(each(value.items() if isinstance(value, Mapping) else value))
+    elif isinstance(value, (list, tuple)):
+        parts = each(value)
+    else:
+        reduce = copyreg.dispatch_table.get(type(value), lambda one: one.__reduce_ex__(2))
+        reduced = reduce(value)  # its fourth and fifth items are iterators
+        parts = each([*reduced[:3], *(list(one or ()) for one in reduced[3:5])])
+    return f"({','.join(parts)})"
+
+
+def _fields_of(node: ast.AST) -> Iterator[Tuple[str, Any]]:
+    """Later versions add fields that are empty, and some add empty texts to an f-string."""
+    for name, value in ast.iter_fields(node):
+        if isinstance(node, ast.JoinedStr):
+            value = [one for one in value if getattr(one, "value", None) != ""]
+        if value is not None and value != [] and name not in ("kind", "ctx"):
+            yield name, value
 
 
 def _codes(code: types.CodeType) -> Iterator[types.CodeType]:
@@ -109,6 +149,7 @@ class Module:
 
     def __init__(self) -> None:
         self.lines: List[str] = []
+        self.contents: Dict[str, Any] = {}  # the value of each name, or the code of a function
         self._values: Dict[str, Any] = {}
         self._homes: Set[str] = {"__main__"}
 
@@ -123,7 +164,7 @@ class Module:
                 raise ValueError(f"the functions of a step use the name {name} for different "
                                  "values; rename one of them")
             return
-        self._values[name] = value
+        self._values[name] = self.contents[name] = value
         if isinstance(value, types.ModuleType):
             self.lines.append(f"import {value.__name__} as {name}")
         elif isinstance(value, types.FunctionType) and (
@@ -146,6 +187,10 @@ class Module:
         for one, value in used.items():
             self._bind(one, value)
         self._import_parts(node, used)
+        body = node.body
+        if isinstance(node, ast.FunctionDef) and ast.get_docstring(node) is not None:
+            body = node.body[1:]
+        self.contents[name] = (node.args, body, function.__defaults__, function.__kwdefaults__)
         if isinstance(node, ast.FunctionDef):
             node.name, node.returns = name, None
         source = ("" if isinstance(node, ast.FunctionDef) else f"{name} = ") + ast.unparse(node)

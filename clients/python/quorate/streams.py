@@ -200,6 +200,7 @@ class _Code:
     step: str  # map, filter, and so on
     source: str
     label: str  # names the step in errors and in the status: "map parse (sales.py:12)"
+    fingerprint: str  # lets the engine notice that an edit has changed a key: "key_by#1f3a"
 
 
 def _code_of(step: str, function: Any) -> _Code:
@@ -210,8 +211,10 @@ def _code_of(step: str, function: Any) -> _Code:
         frame = frame.f_back
     place = f"{os.path.basename(frame.f_code.co_filename)}:{frame.f_lineno}" if frame else ""
     name = getattr(function, "__name__", "")
-    label = ("key_by" if "key" in step else step) + (f" {name}" if name.isidentifier() else "")
-    return _Code(step, source_of(function), f"{label} ({place})".replace("'", ""))
+    method = "key_by" if "key" in step else step
+    label = method + (f" {name}" if name.isidentifier() else "")
+    source, fingerprint = source_of(function)
+    return _Code(step, source, f"{label} ({place})".replace("'", ""), f"{method}#{fingerprint}")
 
 
 @dataclass(frozen=True, eq=False)
@@ -350,6 +353,7 @@ def _check(engine: str, inputs: List[Tuple[str, bytes]], runner: Optional[str]) 
 class RunOptions(TypedDict, total=False):
     """The rarer options of Job.run()."""
     drop_state: Sequence[str]  # the steps and sources that may lose their state
+    keep_state: Sequence[str]  # the steps whose key or fixed table was only rewritten
     program: str  # the path of `quorate`
 
 
@@ -357,6 +361,7 @@ class SubmitOptions(Options, total=False):
     """The options of Job.submit(), besides those of the connection."""
     interval: Length  # the time between checkpoints
     drop_state: Sequence[str]  # with `state_of`: the steps and sources that may lose their state
+    keep_state: Sequence[str]  # with `state_of`: the steps whose key was only rewritten
     runner: str  # "flink=URL" runs the job in Apache Flink
     check: bool  # False submits the job without a check
     program: str  # the stream engine is looked for beside this program
@@ -399,10 +404,12 @@ class Job:
         `interval` is the time between checkpoints. `cluster` has the Redis addresses of the cluster
         with its keys and queues."""
         program, drop_state = options.pop("program", "quorate"), options.pop("drop_state", ())
+        keep_state = options.pop("keep_state", ())
         if options:
             raise TypeError(f"run() has no option {', '.join(options)}")
         given = {"checkpoints": checkpoints, "parallel": parallel, "cluster": cluster,
                  "drop-state": listed_names(drop_state) or None,
+                 "keep-state": listed_names(keep_state) or None,
                  "interval": None if interval is None else round(_seconds(interval) * 1000)}
         words = [str(word) for name, value in given.items() if value is not None
                  for word in (f"--{name}", value)]
@@ -420,14 +427,14 @@ class Job:
         script = self.sql()
         interval, program = options.pop("interval", None), options.pop("program", "quorate")
         runner, drop_state = options.pop("runner", None), options.pop("drop_state", ())
-        check = options.pop("check", True)
+        check, keep_state = options.pop("check", True), options.pop("keep_state", ())
         connection: Options = options
         job = SubmittedJob(self.name, nodes, pool=pool, **connection)
         if check and (engine := _engine_beside(program)):
-            facts = job._facts(state_of, savepoint, drop_state)
+            facts = job._facts(state_of, savepoint, drop_state, keep_state)
             _check(engine, [(self.name, script.encode()), *facts], runner)
         job.submit(script, parallel=parallel, state_of=state_of, savepoint=savepoint,
-                   drop_state=drop_state, runner=runner,
+                   drop_state=drop_state, keep_state=keep_state, runner=runner,
                    interval=None if interval is None else _seconds(interval))
         return job
 
@@ -466,7 +473,8 @@ class Job:
         if codes[-1].step == "on_timer":
             calls += f"on_timer = _call_{len(codes) - 1}\n"
         lines = "".join(f"    {one}\n" for one in body)
-        source = f"{_HELPERS}{calls}def {name}(row, other=None):\n{lines}"
+        source = (f"# fingerprints: {' '.join(code.fingerprint for code in codes)}\n"
+                  f"{_HELPERS}{calls}def {name}(row, other=None):\n{lines}")
         quote = "$python$"
         while quote in source:
             quote = quote[:-1] + "_$"

@@ -12,6 +12,30 @@
 namespace quorate::stream::flink {
 namespace {
 
+// The part that all of Flink's own operators form together.
+constexpr const char* kSqlPart = "sql";
+
+bool is_in_sql(const JobPlan& job, const StepDescription& step) {
+  return !step.is_auxiliary && job.queries()[step.query]->plan.nodes[step.node].kind !=
+                                   kernel::PlanNode::Kind::kKeyedFunction;
+}
+
+// A step may lose its state although no query changes, for example if its key function does. The
+// operators then need another name, which they keep from then on.
+void name_sql_state(const JobPlan& job, const StateLayout& saved, const StateTransfer& transfer,
+                    uint64_t submitted_at_ms, StateLayout& layout) {
+  const auto is_new = [&](const StepDescription& step) {
+    return is_in_sql(job, step) && std::ranges::none_of(transfer.steps, [&step](const auto& kept) {
+             return kept.query == step.query && kept.node == step.node;
+           });
+  };
+  if (std::ranges::any_of(layout.description.steps, is_new)) {
+    layout.names.push_back({kSqlPart, "@" + std::to_string(submitted_at_ms)});
+  } else if (const std::string name = saved.sql_state_name(); !name.empty()) {
+    layout.names.push_back({kSqlPart, name});
+  }
+}
+
 StateLayout new_layout(const JobPlan& job, uint64_t submitted_at_ms) {
   StateLayout layout{.description = describe_state(job)};
   const auto add = [&](const std::string& part, const std::string& label) {
@@ -56,6 +80,11 @@ StateName& StateLayout::state_of(const std::string& part) {
   return *found;
 }
 
+std::string StateLayout::sql_state_name() const {
+  const auto found = std::ranges::find(names, kSqlPart, &StateName::part);
+  return found == names.end() ? "" : found->name;
+}
+
 Result<StateLayout> plan_layout(const JobPlan& job, const std::optional<StateLayout>& saved,
                                 uint64_t submitted_at_ms) {
   StateLayout layout = new_layout(job, submitted_at_ms);
@@ -85,6 +114,7 @@ Result<StateLayout> plan_layout(const JobPlan& job, const std::optional<StateLay
       layout.state_of(heir->second) = {heir->second, state.name, state.start_offsets};
     }
   }
+  name_sql_state(job, *saved, *transfer, submitted_at_ms, layout);
   return layout;
 }
 

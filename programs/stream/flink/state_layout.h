@@ -50,6 +50,8 @@ struct StateLayout {
 
   // REQUIRES: the job has this part.
   [[nodiscard]] StateName& state_of(const std::string& part);
+  // Returns a text that the fingerprint must cover. It changes when a step of SQL starts empty.
+  [[nodiscard]] std::string sql_state_name() const;
 };
 
 // Returns the layout without its fingerprint. Fails if the edit would lose state in the engine.

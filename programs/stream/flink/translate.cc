@@ -168,7 +168,8 @@ class FlinkTranslation {
       }
     }
     result_.statements.push_back("EXECUTE STATEMENT SET BEGIN\n" + inserts + "END");
-    result_.layout.fingerprint = crc32c(sources.queries + queries_.queries);
+    result_.layout.fingerprint =
+        crc32c(sources.queries + queries_.queries + result_.layout.sql_state_name());
     return Status::success();
   }
 

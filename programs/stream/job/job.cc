@@ -80,6 +80,9 @@ Status Job::start() {
   }
   RETURN_IF_ERROR(dataflow_.check_source_starts(dataflow_.has_ended()));
   if (checkpoint && !transfer->is_unchanged) {
+    const Status started = start_new_sources(*transfer, dataflow_);
+    is_refused_ = started.code() == Code::kPreconditionFailed;
+    RETURN_IF_ERROR(started);
     return dataflow_.repeat_watermarks();
   }
   return Status::success();

@@ -6,6 +6,7 @@
 #include "base/codec.h"
 #include "programs/stream/checkpoint/checkpoint_image.h"
 #include "programs/stream/connectors/clock.h"
+#include "programs/stream/plan/plan_windows.h"
 
 namespace quorate::stream {
 namespace {
@@ -70,7 +71,46 @@ Result<CheckpointChain> restore_operators(const StoredCheckpoint& checkpoint,
   return checkpoint.is_from_other_job ? CheckpointChain() : chain;
 }
 
+bool depends_on_table(const JobPlan& job, const kernel::Plan& plan, const kernel::PlanNode& node,
+                      const std::string& table) {
+  return find_upstream(plan, node, [&](const kernel::PlanNode& input) {
+           const kernel::Plan* const view = job.find_view(input.table);
+           return view == nullptr ? input.table == table
+                                  : depends_on_table(job, *view, view->nodes.back(), table);
+         }) != nullptr;
+}
+
+bool has_late_rows(const kernel::PlanNode& node) {
+  using enum kernel::PlanNode::Kind;
+  return node.drops_late_rows || node.kind == kOver ||
+         (node.kind != kJoin && std::ranges::any_of(node.windows, &kernel::WindowSpec::is_timed));
+}
+
 }  // namespace
+
+Status start_new_sources(const StateTransfer& transfer, Dataflow& dataflow) {
+  for (auto& [name, dispatcher] : dataflow.dispatchers()) {
+    if (transfer.sources.contains(name) || dataflow.plan().tables().at(name).event_time.empty()) {
+      continue;
+    }
+    Time watermark = kernel::kBeginOfTime;
+    for (const StepTransfer& step : transfer.steps) {
+      const ActiveQuery& query = dataflow.queries()[step.query];
+      const kernel::PlanNode& node = query.plan->nodes[step.node];
+      if (has_late_rows(node) && depends_on_table(dataflow.plan(), *query.plan, node, name)) {
+        watermark = std::max(watermark, query.graph->watermark_of(step.node));
+      }
+    }
+    if (watermark == kernel::kEndOfTime) {
+      return Status(Code::kPreconditionFailed,
+                    "all rows of the new source " + name +
+                        " would be late, because the input of a step that reads them has ended. "
+                        "Start the job over");
+    }
+    RETURN_IF_ERROR(dispatcher.advance_watermark(watermark));
+  }
+  return Status::success();
+}
 
 Result<CheckpointChain> restore_checkpoint(const StoredCheckpoint& checkpoint,
                                            const StateTransfer& transfer, Dataflow& dataflow) {

@@ -13,5 +13,8 @@ namespace quorate::stream {
 [[nodiscard]] Result<CheckpointChain> restore_checkpoint(const StoredCheckpoint& checkpoint,
                                                          const StateTransfer& transfer,
                                                          Dataflow& dataflow);
+// Gives each source without a saved position the watermark of the restored steps that it feeds. The
+// source then knows which of its older rows these steps drop, and passes them to its table T_late.
+[[nodiscard]] Status start_new_sources(const StateTransfer& transfer, Dataflow& dataflow);
 
 }  // namespace quorate::stream

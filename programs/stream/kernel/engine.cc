@@ -1100,6 +1100,7 @@ std::vector<Statement> Engine::Body::create_view(duckdb::unique_ptr<duckdb::SQLS
 
 void Engine::Body::register_view(ConnectorTable& view, const Plan& plan) {
   view.is_view = true;
+  view.origins = result_properties.origins;
   if (result_properties.event_time) {
     view.event_time = view.columns[*result_properties.event_time].name;
   } else {
@@ -1163,6 +1164,16 @@ Result<FlinkValue> Engine::flink_value(const FlinkValues& columns, const std::st
   RETURN_IF_ERROR(catch_as_status([&] {
     context.RunFunctionInTransaction(
         [&] { value = translate_value(context, columns, expression, result_column); });
+  }));
+  return value;
+}
+
+Result<std::string> Engine::query_value(const std::string& sql) {
+  std::string value;
+  RETURN_IF_ERROR(catch_as_status([&] {
+    const auto rows = body_->connection.Query(sql);
+    rows->ThrowIfError();
+    value = rows->Collection().GetValue(0, 0).ToString();
   }));
   return value;
 }

@@ -54,6 +54,7 @@ struct ConnectorTable {
   // queries that read it. If the view's query can retract rows, is_changelog is true too, and a row
   // with the kDeletedColumn flag cancels an earlier identical row.
   bool is_view = false;
+  std::vector<ColumnOrigin> origins;  // for each column of such a view
 
   // True if the table is a changelog: each row replaces or deletes the row with the same key.
   bool is_changelog = false;
@@ -159,6 +160,9 @@ class Engine {
   // Parses and plans a script. Later scripts can use its tables. Stops at the first error, which is
   // formatted by format_script_error().
   [[nodiscard]] Result<std::vector<Statement>> read(std::string_view name, std::string_view script);
+
+  // Returns the only value of a query over fixed tables, as text.
+  [[nodiscard]] Result<std::string> query_value(const std::string& sql);
 
   // Writes the batches that `rows` produces. Creates no file if there are no rows.
   [[nodiscard]] Status write_files(const RowFileSpec& files, const BatchProducer& rows);

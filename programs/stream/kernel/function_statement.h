@@ -45,6 +45,8 @@ void mark_temporal_joins(std::string& script);
 void register_get_key(duckdb::Connection& connection, ExternalFunctions& functions);
 // Returns true for a call that DuckDB does not evaluate itself: a Python function or get_key().
 [[nodiscard]] bool is_external_call(const duckdb::BoundFunctionExpression& call);
+// Returns null unless the expression calls a Python function.
+[[nodiscard]] const PythonFunction* python_function_of(const duckdb::Expression& expression);
 
 struct KeyedFunction {
   PythonFunction definition;

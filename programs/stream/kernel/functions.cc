@@ -19,8 +19,20 @@ namespace {
 using Positions = std::vector<duckdb::idx_t>;  // row indexes in a DuckDB vector
 
 struct ExternalFunctionTag final : duckdb::ScalarFunctionInfo {
+  std::optional<PythonFunction> python;
   std::optional<KeyedFunction> keyed;
 };
+
+const ExternalFunctionTag* tag_of_call(const duckdb::Expression& expression) {
+  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_FUNCTION) {
+    return nullptr;
+  }
+  const auto& call = expression.Cast<duckdb::BoundFunctionExpression>();
+  if (!is_external_call(call)) {
+    return nullptr;
+  }
+  return &static_cast<const ExternalFunctionTag&>(call.Function().GetExtraFunctionInfo());
+}
 
 Positions first_positions(size_t count) {
   Positions positions(count);
@@ -276,11 +288,13 @@ void get_keys(ExternalFunctions& functions, duckdb::DataChunk& input, duckdb::Ve
 // Registers a function that is evaluated outside DuckDB. It is marked volatile, so that DuckDB
 // evaluates it for every row and never folds it into a constant during planning.
 void register_external(duckdb::Connection& connection, duckdb::ScalarFunction function,
+                       std::optional<PythonFunction> python = {},
                        std::optional<KeyedFunction> keyed = {}) {
   function.SetVolatile();
   function.SetFallible();
   function.SetNullHandling(duckdb::FunctionNullHandling::SPECIAL_HANDLING);
   const auto tag = duckdb::make_shared_ptr<ExternalFunctionTag>();
+  tag->python = std::move(python);
   tag->keyed = std::move(keyed);
   function.SetExtraFunctionInfo(tag);
   duckdb::CreateScalarFunctionInfo info(std::move(function));
@@ -337,10 +351,19 @@ void register_python(duckdb::Connection& connection, FunctionStatement& statemen
                     {name, std::move(parameters), result,
                      [call](duckdb::DataChunk& input, duckdb::ExpressionState&,
                             duckdb::Vector& output) { call_python(call, input, output); }},
-                    std::move(keyed));
+                    statement.function, std::move(keyed));
 }
 
 }  // namespace
+
+std::vector<std::string> PythonFunction::fingerprints() const {
+  constexpr std::string_view kComment = "\n# fingerprints: ";
+  if (!source.starts_with(kComment)) {
+    return {};
+  }
+  return duckdb::StringUtil::Split(
+      source.substr(kComment.size(), source.find('\n', 1) - kComment.size()), ' ');
+}
 
 Result<std::string> encode_arguments(const Batch& batch, size_t columns) {
   std::string arguments;
@@ -392,16 +415,14 @@ bool is_external_call(const duckdb::BoundFunctionExpression& call) {
              nullptr;
 }
 
+const PythonFunction* python_function_of(const duckdb::Expression& expression) {
+  const ExternalFunctionTag* const tag = tag_of_call(expression);
+  return tag != nullptr && tag->python ? &*tag->python : nullptr;
+}
+
 const KeyedFunction* keyed_function_of(const duckdb::Expression& expression) {
-  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_FUNCTION) {
-    return nullptr;
-  }
-  const auto& call = expression.Cast<duckdb::BoundFunctionExpression>();
-  if (!is_external_call(call)) {
-    return nullptr;
-  }
-  const auto& tag = static_cast<const ExternalFunctionTag&>(call.Function().GetExtraFunctionInfo());
-  return tag.keyed ? &*tag.keyed : nullptr;
+  const ExternalFunctionTag* const tag = tag_of_call(expression);
+  return tag != nullptr && tag->keyed ? &*tag->keyed : nullptr;
 }
 
 }  // namespace quorate::stream::kernel

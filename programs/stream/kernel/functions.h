@@ -46,6 +46,9 @@ struct PythonFunction {
   }
   // Returns true if the function has state and timers (operators/keyed_function.h).
   [[nodiscard]] bool is_keyed() const { return option("keyed") == "true"; }
+  // Returns a word such as map#1f3a for each function of the user in a step of the Python builder.
+  // They are in a comment at the start of the source, because 0.3.0 refuses unknown options.
+  [[nodiscard]] std::vector<std::string> fingerprints() const;
 };
 
 // Encodes the first `columns` columns of the batch as the arguments of a function.

@@ -4,6 +4,7 @@
 
 #include <array>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -23,6 +24,21 @@ struct ColumnSpec {
   // which that column is true cancels an earlier row.
   bool is_retraction_flag = false;
 };
+
+// For each source, the expression that computes a value from its columns (key_tracer.h).
+using Derivations = std::map<std::string, std::string>;
+// Stands for a function of key_by() in a script of 0.3.0, which has no fingerprints.
+inline constexpr const char* kUnknownKeyFunction = "key_by#unknown";
+
+struct ColumnOrigin {
+  Derivations value = {};
+  std::map<std::string, Derivations> fields = {};  // if the value is a struct
+  bool is_row = false;                             // a Python step has returned it
+};
+
+// These bytes enclose the expressions of keys in PlanNode::Step::definition.
+inline constexpr char kKeyBegin = '\x0e';
+inline constexpr char kKeyEnd = '\x0f';
 
 // Assigns rows to windows by the timestamp in `column`. A window covers [begin, begin + size).
 struct WindowSpec {
@@ -85,6 +101,11 @@ struct PlanNode {
     std::string function = {};                         // kKeyedFunction: its name
     // The state only remembers which rows were emitted, and the node also works without it.
     bool is_auxiliary = false;
+    Derivations key = {};
+    // These are set if the node joins updates with fixed tables, or emits the rows of such tables:
+    // a query for a hash of those rows, and its result, which JobPlan::load() fills in.
+    std::string fixed_rows_query = {};
+    std::string fixed_rows_hash = {};
   };
   Kind kind = Kind::kSource;
   Step step;

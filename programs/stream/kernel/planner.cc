@@ -81,14 +81,6 @@ bool is_null_time_filter(const LogicalOperator& op,
 }
 
 // Returns the call if the clause is nothing but the UNNEST of a keyed function's result, or null.
-const duckdb::BoundFunctionExpression* keyed_call_in(const LogicalOperator& op) {
-  if (op.type != LogicalOperatorType::LOGICAL_UNNEST || op.expressions.size() != 1) {
-    return nullptr;
-  }
-  const Expression& list = *op.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
-  return keyed_function_of(list) ? &list.Cast<duckdb::BoundFunctionExpression>() : nullptr;
-}
-
 void refuse_misplaced_keyed_calls(const LogicalOperator& op) {
   const auto check = [allowed = keyed_call_in(op)](const duckdb::BoundFunctionExpression& call) {
     if (&call != allowed && keyed_function_of(call)) {
@@ -125,6 +117,14 @@ std::vector<size_t> unread_key_columns(duckdb::LogicalGet& scan, const Connector
 
 }  // namespace
 
+const duckdb::BoundFunctionExpression* keyed_call_in(const LogicalOperator& op) {
+  if (op.type != LogicalOperatorType::LOGICAL_UNNEST || op.expressions.size() != 1) {
+    return nullptr;
+  }
+  const Expression& list = *op.expressions[0]->Cast<duckdb::BoundUnnestExpression>().Child();
+  return keyed_function_of(list) ? &list.Cast<duckdb::BoundFunctionExpression>() : nullptr;
+}
+
 // Planning needs a transaction, because some functions, such as list_sort(), read the catalogue
 // whenever an expression that calls them is copied.
 std::vector<PlanNode> Planner::run(duckdb::unique_ptr<LogicalOperator> plan,
@@ -138,6 +138,8 @@ std::vector<PlanNode> Planner::run(duckdb::unique_ptr<LogicalOperator> plan,
     move_conditions_into_joins(plan);
     plan->ResolveOperatorTypes();
     describer_ = StepDescriber(*plan, views);
+    tracer_ = KeyTracer(*plan, tables_);
+    result_properties_.origins = tracer_.origins_of(*plan);
     plan_all(*plan);
   } catch (...) {
     if (needs_transaction) {
@@ -235,6 +237,7 @@ void Planner::plan_operator(LogicalOperator& op) {
   for (; node < nodes_.size(); ++node) {
     if (nodes_[node].kind != PlanNode::Kind::kQuery) {
       nodes_[node].step.view = describer_.view_of(op);
+      tracer_.add_keys(op, nodes_[node].step.key);
     }
   }
 }
@@ -824,7 +827,7 @@ std::string Planner::define_aggregate(const duckdb::LogicalAggregate& aggregate,
                                       const WindowSpec& window) const {
   std::string text = "group by";
   for (const auto& group : aggregate.groups) {
-    text += window_of(*group) ? "" : " " + describer_.typed_text_of(*group) + ",";
+    text += window_of(*group) ? "" : " " + describer_.key_text_of(*group) + ",";
   }
   for (const auto& call : aggregate.expressions) {
     text += " " + describer_.text_of(*call);
@@ -1294,6 +1297,18 @@ std::optional<Planner::PerWindowPlan> Planner::plan_per_window_by(const TimeColu
   return result;
 }
 
+std::vector<const LogicalOperator*> Planner::unplanned_clauses(const LogicalOperator& op) const {
+  std::vector<const LogicalOperator*> clauses = {&op};
+  for (size_t i = 0; i < clauses.size(); ++i) {
+    for (const auto& child : clauses[i]->children) {
+      if (!outputs_.contains(child.get())) {
+        clauses.push_back(child.get());
+      }
+    }
+  }
+  return clauses;
+}
+
 Planner::NodeOutput Planner::make_query_node(duckdb::LogicalOperator& op) {
   const std::optional<PerWindowPlan> per_window_plan = plan_per_window(op);
   QueryDraft draft = draft_query(op);
@@ -1310,7 +1325,12 @@ Planner::NodeOutput Planner::make_query_node(duckdb::LogicalOperator& op) {
   }
   node.text = "query\n" + draft.plan->ToString();
   node.step.view = describer_.view_of(op);
-  if (!node.inputs.empty()) {
+  if (node.inputs.empty()) {
+    node.step.fixed_rows_query = describer_.fixed_rows_query(unplanned_clauses(op));
+  } else {
+    for (const LogicalOperator* const clause : unplanned_clauses(op)) {
+      tracer_.add_keys(*clause, node.step.key);
+    }
     node.step.definition = "rows" + describe_window(node.windows[0]);
     describer_.add_clauses(
         op, [this](const auto& clause) { return outputs_.contains(&clause); }, node.step);

@@ -26,6 +26,7 @@
 #include <vector>
 
 #include "programs/stream/kernel/engine.h"
+#include "programs/stream/kernel/key_tracer.h"
 #include "programs/stream/kernel/program_body.h"
 #include "programs/stream/kernel/step_describer.h"
 #include "programs/stream/kernel/time_column_tracker.h"
@@ -52,6 +53,9 @@ namespace quorate::stream::kernel {
 void refuse_row_ids(const duckdb::LogicalOperator& op,
                     const std::map<std::string, ConnectorTable>& streams);
 
+// Returns the call of a keyed function whose results the clause unnests, or null.
+[[nodiscard]] const duckdb::BoundFunctionExpression* keyed_call_in(
+    const duckdb::LogicalOperator& op);
 [[nodiscard]] duckdb::JoinType type_of_join(const duckdb::LogicalOperator& join);
 [[nodiscard]] bool is_equality(const duckdb::JoinCondition& condition);
 // Returns the value of a BIGINT constant that is not negative.
@@ -126,6 +130,7 @@ class Planner {
     Time retention = 0;
     Time state_ttl = 0;
     bool is_unbounded = false;
+    std::vector<ColumnOrigin> origins = {};
   };
   // Returns the properties of the planned query's result. REQUIRES: run() has returned.
   [[nodiscard]] const InheritedProperties& result_properties() const { return result_properties_; }
@@ -230,6 +235,9 @@ class Planner {
                                                                 duckdb::LogicalOperator& op);
   // Creates a kQuery node, in which DuckDB runs this clause and all clauses below it that have no
   // streaming node. The query runs once per window if possible, and otherwise when the input ends.
+  // Returns `op` and the clauses below it that have no streaming node.
+  [[nodiscard]] std::vector<const duckdb::LogicalOperator*> unplanned_clauses(
+      const duckdb::LogicalOperator& op) const;
   NodeOutput make_query_node(duckdb::LogicalOperator& op);
   [[nodiscard]] QueryDraft draft_query(const duckdb::LogicalOperator& op);
   void add_scans(const duckdb::LogicalOperator& op,
@@ -353,6 +361,7 @@ class Planner {
 
   TimeColumnTracker time_columns_;
   StepDescriber describer_;
+  KeyTracer tracer_;
   InheritedProperties result_properties_;
   std::vector<PlanNode> nodes_;
   // The index of each node by its signature, a text that describes what the node computes. Equal

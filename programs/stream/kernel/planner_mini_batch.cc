@@ -207,6 +207,9 @@ Planner::NodeOutput Planner::plan_lookup(duckdb::LogicalOperator& op, const std:
   nodes_.push_back(make_join_node(std::move(draft), bindings_of(output), text));
   nodes_.back().kind = PlanNode::Kind::kLookup;
   nodes_.back().is_volatile = is_volatile(op);
+  if (output.is_updating()) {
+    nodes_.back().step.fixed_rows_query = describer_.fixed_rows_query(unplanned_clauses(op));
+  }
   if (!output.is_updating() && op.type != duckdb::LogicalOperatorType::LOGICAL_UNNEST) {
     auto ordered_query = ordered_lookup_query(op);
     nodes_.back().ordered_query = std::move(ordered_query);
@@ -588,7 +591,7 @@ std::string Planner::describe_join_keys(const duckdb::LogicalOperator& join) con
   }
   std::string text = "join";
   for (const std::string& equality : equalities) {
-    text += " on " + equality;
+    text += " on " + (kKeyBegin + equality + kKeyEnd);
   }
   return text;
 }
@@ -689,7 +692,7 @@ size_t Planner::add_session(const SessionWindowCall& session, NodeOutput& input)
   node.kind = PlanNode::Kind::kSession;
   node.text =
       "sessions with gaps of up to " + duckdb::Value::INTERVAL(0, 0, session.gap).ToString();
-  node.step.definition = node.text + " by " + describer_.typed_text_of(session.key);
+  node.step.definition = node.text + " by " + describer_.key_text_of(session.key);
   node.step.inputs = {describer_.columns_of(input.columns, input.types)};
   node.step.inputs[0].push_back({"session time", types.end()[-2].ToString()});
   node.step.inputs[0].push_back({"session key", types.back().ToString()});
@@ -1353,7 +1356,7 @@ Planner::NodeOutput Planner::plan_keyed_function(duckdb::LogicalOperator& unnest
   node.windows = {{.column = 0}};
   node.drops_late_rows = true;
   node.step = keyed_step(keyed_function_of(call)->definition, types);
-  node.step.definition = "process by " + describer_.typed_text_of(*call.GetChildren()[1]);
+  node.step.definition = "process by " + describer_.key_text_of(*call.GetChildren()[1]);
   node.codecs = {codec_of(types, true), codec_of(types)};
   node.result_codec = codec_of(output.types);
   node.ttls = {ttl_of(node.inputs[0])};

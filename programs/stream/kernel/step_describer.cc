@@ -25,6 +25,22 @@ void erase_all_between(std::string& text, std::string_view begin, char end) {
   }
 }
 
+// Returns a subquery whose result does not depend on the order of the rows.
+std::string hash_of_rows(const duckdb::LogicalGet& scan, const duckdb::TableCatalogEntry& table) {
+  const auto quoted = [](const duckdb::Identifier& name) {
+    return duckdb::SQLIdentifier::ToString(name.GetIdentifierName());
+  };
+  std::string columns = "0";
+  for (const duckdb::ColumnIndex& index : scan.GetColumnIds()) {
+    if (!index.IsVirtualColumn()) {
+      columns += ", " + quoted(scan.GetColumnName(index));
+    }
+  }
+  return "(SELECT sum(md5_number_lower(row(" + columns + ")::VARCHAR)) FROM " +
+         quoted(table.ParentCatalog().GetName()) + "." + quoted(table.ParentSchema().name) + "." +
+         quoted(table.name) + ")";
+}
+
 }  // namespace
 
 std::string without_numbering(std::string text) {
@@ -165,6 +181,26 @@ void StepDescriber::add_clauses(const duckdb::LogicalOperator& op,
   for (const auto& child : op.children) {
     add_clauses(*child, is_input, step);
   }
+}
+
+std::string StepDescriber::fixed_rows_query(
+    const std::vector<const duckdb::LogicalOperator*>& clauses) const {
+  std::string text;
+  std::string subqueries;
+  for (const duckdb::LogicalOperator* const op : clauses) {
+    duckdb::LogicalOperatorVisitor::EnumerateExpressions(
+        *op, [&](const duckdb::unique_ptr<duckdb::Expression>* expression) {
+          text += " " + text_of(**expression);
+        });
+    if (op->type == duckdb::LogicalOperatorType::LOGICAL_GET) {
+      const auto& scan = op->Cast<duckdb::LogicalGet>();
+      subqueries += scan.GetTable() ? ", " + hash_of_rows(scan, *scan.GetTable()) : "";
+      for (const duckdb::Value& parameter : scan.parameters) {
+        text += " " + parameter.ToString();
+      }
+    }
+  }
+  return "SELECT hash(" + std::to_string(hash64(text)) + subqueries + ")";
 }
 
 bool is_convertible(const duckdb::LogicalType& from, const duckdb::LogicalType& to) {

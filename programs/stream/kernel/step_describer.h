@@ -35,8 +35,8 @@ class StepDescriber {
 
   [[nodiscard]] std::string view_of(const duckdb::LogicalOperator& op) const;
   [[nodiscard]] std::string text_of(const duckdb::Expression& expression) const;
-  [[nodiscard]] std::string typed_text_of(const duckdb::Expression& expression) const {
-    return text_of(expression) + " " + expression.GetReturnType().ToString();
+  [[nodiscard]] std::string key_text_of(const duckdb::Expression& key) const {
+    return kKeyBegin + text_of(key) + kKeyEnd + " " + key.GetReturnType().ToString();
   }
   [[nodiscard]] std::vector<ColumnSpec> columns_of(
       const duckdb::vector<duckdb::ColumnBinding>& columns,
@@ -46,6 +46,9 @@ class StepDescriber {
   void add_clauses(const duckdb::LogicalOperator& op,
                    const std::function<bool(const duckdb::LogicalOperator&)>& is_input,
                    PlanNode::Step& step) const;
+  // Returns a query for a hash of these clauses, and of the rows of the tables that they scan.
+  [[nodiscard]] std::string fixed_rows_query(
+      const std::vector<const duckdb::LogicalOperator*>& clauses) const;
 
  private:
   void visit(duckdb::LogicalOperator& op, const ClauseViews& views, std::string view);

@@ -32,6 +32,9 @@ class OperatorGraph {
   // Returns the operator that receives the rows of a table, or null if the plan does not read it.
   [[nodiscard]] Operator* source(const std::string& table) const;
   [[nodiscard]] bool has_source() const { return !sources_.empty(); }
+  [[nodiscard]] Time watermark_of(size_t node) const {
+    return operators_[node]->current_watermark();
+  }
   [[nodiscard]] uint64_t late_rows() const;
   [[nodiscard]] uint64_t null_time_rows() const;
   // Returns how many rows each operator has received and how much time it has spent since the last

@@ -202,6 +202,7 @@ class Operator {
   // Returns the load metrics collected since the last call, and resets them.
   [[nodiscard]] OperatorStats take_stats() { return std::exchange(stats_, {}); }
 
+  [[nodiscard]] Time current_watermark() const { return current_watermark_; }
   // The number of rows that arrived after their window had closed.
   [[nodiscard]] uint64_t late_rows() const { return late_rows_; }
   // The number of rows that belong to no window, because their event time is NULL.
@@ -220,7 +221,6 @@ class Operator {
   [[nodiscard]] Status emit_watermark(Time time);
   [[nodiscard]] Status emit_window_end(Time end);
   [[nodiscard]] Status emit(Batch& batch);
-  [[nodiscard]] Time current_watermark() const { return current_watermark_; }
 
   uint64_t late_rows_ = 0;
   uint64_t null_time_rows_ = 0;

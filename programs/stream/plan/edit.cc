@@ -6,6 +6,7 @@
 
 #include "base/text.h"
 #include "programs/stream/operators/operator.h"
+#include "service/stream/job_verbs.h"
 #include "verb/bytes.h"
 
 namespace quorate::stream {
@@ -14,6 +15,8 @@ namespace {
 using StepRelation = std::function<bool(const StepDescription& saved, const StepDescription& step)>;
 
 constexpr char kUndescribedQuery[] = "a query of 0.2.0; resume it unchanged before an edit";
+constexpr char kAmbiguousStep[] =
+    "cannot be told from a similar step. Name the steps first, in an edit of its own";
 
 // Releases before 0.3.0 planned a comma join beside a correlated subquery as a cross product, and
 // 0.3.0 kept that plan for the jobs that had it.
@@ -37,7 +40,58 @@ bool are_copies(const StepDescription& left, const StepDescription& right) {
 }
 
 bool share_sink(const StepDescription& saved, const StepDescription& step) {
-  return std::ranges::find_first_of(saved.sinks, step.sinks) != saved.sinks.end();
+  return std::ranges::any_of(saved.sinks, [&step](const std::string& sink) {
+    return !StepDescription::is_trait(sink) && std::ranges::count(step.sinks, sink) > 0;
+  });
+}
+
+bool share_trait(const StepDescription& saved, const StepDescription& step, const char* name) {
+  const std::string value = saved.traits()[name];
+  return !value.empty() && value == step.traits()[name];
+}
+
+bool differ_in(const StepDescription& saved, const StepDescription& step, const std::string& name) {
+  const std::string before = saved.traits()[name];
+  const std::string now = step.traits()[name];
+  return !before.empty() && !now.empty() && before != now;
+}
+
+StateDescription without_traits(StateDescription description) {
+  for (StepDescription& step : description.steps) {
+    std::erase_if(step.sinks, StepDescription::is_trait);
+  }
+  return description;
+}
+
+std::string before_and_now(const std::string& before, const std::string& now) {
+  return "\n    before: " + truncated(before) + "\n    now:    " + truncated(now);
+}
+
+// Returns why the state no longer means the same although the step has the same definition, or "".
+std::string change_of_meaning(const StepDescription& saved, const StepDescription& step) {
+  for (const auto& [name, before] : saved.traits()) {
+    if (name.starts_with(trait::kKeyPrefix) && differ_in(saved, step, name)) {
+      return "computes its key differently" + before_and_now(before, step.traits()[name]);
+    }
+  }
+  // A step that has stored the rows of a file stays consistent if just that file changes.
+  if (differ_in(saved, step, trait::kLookups) ||
+      (differ_in(saved, step, trait::kFixedRows) && differ_in(saved, step, trait::kScript))) {
+    return "holds results of a fixed table that has changed";
+  }
+  return "";
+}
+
+std::vector<const StepDescription*> twins_of(const StepDescription& saved,
+                                             const StateDescription& description) {
+  std::vector<const StepDescription*> twins;
+  for (const StepDescription& step : description.steps) {
+    if (step.definition == saved.definition && step.function == saved.function &&
+        std::ranges::none_of(twins, [&step](auto* other) { return are_copies(*other, step); })) {
+      twins.push_back(&step);
+    }
+  }
+  return twins;
 }
 
 std::vector<kernel::ColumnSpec> specs_of(const InputColumns& columns) {
@@ -91,10 +145,11 @@ class TransferPlanner {
 
   Result<StateTransfer> run(std::string_view engine_version) {
     const bool is_same_engine = engine_version == kernel::engine_version();
-    transfer_.is_unchanged = is_same_engine && saved_ == current_;
+    transfer_.is_unchanged = is_same_engine && without_traits(saved_) == without_traits(current_);
     RETURN_IF_ERROR(match_sinks());
     match_sources();
     match_steps();
+    check_matches();
     std::string heading = "this script cannot continue from the checkpoint:";
     for (size_t i = 0; i < origins_.size(); ++i) {
       if (origins_[i] != nullptr && !is_same_engine && !origins_[i]->is_portable) {
@@ -106,8 +161,12 @@ class TransferPlanner {
     plan_steps();
     std::string reasons;
     std::string names;
+    std::string rewritten;
     for (const auto& [name, reason] : losses_) {
       names += (names.empty() ? "" : ",") + name;
+      if (rewritten_steps_.contains(name)) {
+        rewritten += (rewritten.empty() ? "" : ",") + name;
+      }
       if (!may_drop_state(job_, name)) {
         reasons += "\n  " + reason;
       }
@@ -119,6 +178,12 @@ class TransferPlanner {
       reasons +=
           "\nIf the script is unchanged, a release before 0.3.0 has planned its joins. To keep "
           "their state, run the job with release 0.3.0.";
+    }
+    if (!rewritten.empty()) {
+      reasons +=
+          "\nIf the new script gives the same keys and rows for all earlier input, add: "
+          "--keep-state " +
+          rewritten;
     }
     return Status(
         Code::kPreconditionFailed,
@@ -174,6 +239,8 @@ class TransferPlanner {
   // A step with a name takes the state of that name. Any other is recognized by its surroundings.
   void match_steps() {
     const auto same_lineage = [](const auto& a, const auto& b) { return a.lineage == b.lineage; };
+    match([](auto& a, auto& b) { return share_trait(a, b, trait::kCode) && share_sink(a, b); },
+          true);
     match([&](auto& a, auto& b) { return same_lineage(a, b) && share_sink(a, b); }, false);
     match([](auto& a, auto& b) { return has_own_name(a) && share_sink(a, b); }, false);
     match([](auto& a, auto&) { return has_own_name(a); }, false);
@@ -197,11 +264,63 @@ class TransferPlanner {
     }
   }
 
+  void check_matches() {
+    for (size_t i = 0; i < origins_.size(); ++i) {
+      if (origins_[i] == nullptr) {
+        continue;
+      }
+      const StepDescription& saved = *origins_[i];
+      // Two steps that differ only in their code may have changed places.
+      transfer_.is_unchanged = transfer_.is_unchanged && &saved == &saved_.steps[i];
+      const std::string change = change_of_meaning(saved, current_.steps[i]);
+      if (!has_own_name(saved) && !saved.is_auxiliary && may_be_twin(saved, current_.steps[i])) {
+        drop(i, kAmbiguousStep);
+      } else if (!change.empty() && !may_keep_state(saved)) {
+        rewritten_steps_.insert(saved.name);
+        drop(i, change);
+      }
+    }
+  }
+
+  // Returns true if `step` may have taken the place of `saved` without being its successor. Twins
+  // have the same definition and function name, so their position says nothing.
+  [[nodiscard]] bool may_be_twin(const StepDescription& saved, const StepDescription& step) const {
+    auto before = twins_of(saved, saved_);
+    auto now = twins_of(saved, current_);
+    std::erase_if(now, [&before](const StepDescription* twin) {
+      return has_own_name(*twin) && std::ranges::count(before, twin->view, &StepDescription::view);
+    });
+    std::erase_if(before, [](const StepDescription* twin) { return has_own_name(*twin); });
+    const auto count = [&](const auto& twins, const StepRelation& is_related) {
+      return std::ranges::count_if(twins, [&](auto* twin) { return is_related(saved, *twin); });
+    };
+    const auto is_unnamed = [](auto&, auto& twin) { return !has_own_name(twin); };
+    const auto has_code = [](auto& a, auto& b) { return share_trait(a, b, trait::kCode); };
+    if (!saved.function.empty() && count(now, is_unnamed) > std::ssize(before)) {
+      return true;
+    }
+    if (has_code(saved, step) && count(before, has_code) == 1 && count(now, has_code) == 1) {
+      return false;
+    }
+    if (!saved.function.empty() && now.size() != before.size() && !now.empty()) {
+      return true;
+    }
+    return std::max(count(before, share_sink), count(now, share_sink)) > 1 &&
+           differ_in(saved, step, trait::kUpstreamCode);
+  }
+
+  [[nodiscard]] bool may_keep_state(const StepDescription& saved) const {
+    return may_drop_state(job_, std::string(service::stream::kKeepStatePrefix) + saved.name);
+  }
+
   // Pairs the unmatched steps that are related. With `must_be_unique`, it makes no guess.
   void match(const StepRelation& is_related, bool must_be_unique) {
     const auto fits = [&](const StepDescription& saved, size_t index) {
       const StepDescription& step = current_.steps[index];
-      return origins_[index] == nullptr && saved.definition == step.definition &&
+      const bool has_same_definition =
+          saved.definition == step.definition ||
+          (may_keep_state(saved) && share_trait(saved, step, trait::kShape));
+      return origins_[index] == nullptr && has_same_definition &&
              (!has_own_name(saved) || saved.view == step.view) && is_related(saved, step) &&
              std::ranges::count(origins_, &saved) == 0;
     };
@@ -223,9 +342,8 @@ class TransferPlanner {
     }
   }
 
-  [[nodiscard]] std::string why_unmatched(const StepDescription& saved) const {
-    const std::string before = "\n    before: " + truncated(saved.definition);
-    std::string reason = "was removed or renamed" + before;
+  [[nodiscard]] std::string why_unmatched(const StepDescription& saved) {
+    std::string reason = "was removed or renamed\n    before: " + truncated(saved.definition);
     for (size_t i = 0; i < origins_.size(); ++i) {
       const StepDescription& step = current_.steps[i];
       const bool is_successor = has_own_name(saved)
@@ -235,9 +353,12 @@ class TransferPlanner {
         continue;
       }
       if (step.definition == saved.definition) {
-        return "cannot be told from a similar step. Name the steps first, in an edit of its own";
+        return kAmbiguousStep;
       }
-      reason = "has changed" + before + "\n    now:    " + truncated(step.definition);
+      reason = "has changed" + before_and_now(saved.definition, step.definition);
+      if (share_trait(saved, step, trait::kShape)) {
+        rewritten_steps_.insert(saved.name);
+      }
     }
     return reason;
   }
@@ -291,6 +412,7 @@ class TransferPlanner {
 
   void drop(size_t step, const std::string& reason) {
     const StepDescription* const saved = std::exchange(origins_[step], nullptr);
+    transfer_.is_unchanged = false;
     if (!new_copies_.contains(step)) {
       record_loss(*saved, reason);
     }
@@ -309,6 +431,7 @@ class TransferPlanner {
   std::vector<const StepDescription*> origins_;  // for each current step, its saved one, or null
   std::set<size_t> new_copies_;                  // the steps that share the origin of another one
   std::map<std::string, std::string> losses_;    // the reason, by the name of the step or source
+  std::set<std::string> rewritten_steps_;        // the losses that --keep-state would prevent
   bool may_lose_old_plan_ = false;
   StateTransfer transfer_;
 };

@@ -75,6 +75,20 @@ Status JobPlan::load(std::unique_ptr<kernel::Engine> engine) {
   }
   if (!engine_->has_stopped_checking()) {
     RETURN_IF_ERROR(check_unused_options());
+    RETURN_IF_ERROR(hash_fixed_rows());
+  }
+  return Status::success();
+}
+
+Status JobPlan::hash_fixed_rows() {
+  for (kernel::Statement& statement : statements_) {
+    for (kernel::PlanNode& node : statement.plan.nodes) {
+      if (!node.step.fixed_rows_query.empty()) {
+        const auto hash = engine_->query_value(node.step.fixed_rows_query);
+        RETURN_IF_ERROR(hash);
+        node.step.fixed_rows_hash = *hash;
+      }
+    }
   }
   return Status::success();
 }

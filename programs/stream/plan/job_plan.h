@@ -42,7 +42,8 @@ struct JobSpec {
   // Provides the tables that are stored in Quorate, and must outlive the job.
   ClusterConnector* cluster = nullptr;
   ResourceLimits resources = {};
-  // The steps and sources whose state an edit may drop, separated by commas (edit.h).
+  // The steps and sources whose state an edit may drop, separated by commas (edit.h). The
+  // list also has the steps of --keep-state; see service::stream::with_kept_steps().
   std::string drop_state = {};
 };
 
@@ -98,6 +99,8 @@ class JobPlan {
   [[nodiscard]] Status prepare_output(kernel::Statement& statement);
   // Fails if an option of a table has no effect, because no query reads or writes that table.
   [[nodiscard]] Status check_unused_options() const;
+  // Must come last, because statements after a query may still fill the tables that it reads.
+  [[nodiscard]] Status hash_fixed_rows();
 
   JobSpec spec_;
   Activity& activity_;

@@ -58,7 +58,25 @@ struct Upstream {
   // If the rows are updates: the steps that have made them, and what has happened to them since.
   std::set<uint64_t> retracting_steps = {};
   std::string transformations = {};
+  std::string lookups = {};  // the hashes of the fixed tables among those transformations
+  std::set<std::string> fixed_rows = {};
+  std::set<std::string> code = {};  // the fingerprints of all Python steps
 };
+
+std::string hash_of_words(const auto& words) {
+  uint64_t hash = 0;
+  for (const std::string& word : words) {
+    hash = hash64(word, hash);
+  }
+  return words.empty() ? "" : std::to_string(hash);
+}
+
+std::string without_keys(std::string definition) {
+  for (size_t at = 0; (at = definition.find(kernel::kKeyBegin, at)) != std::string::npos; ++at) {
+    definition.erase(at + 1, definition.find(kernel::kKeyEnd, at) - at);
+  }
+  return definition;
+}
 
 class StateDescriber {
  public:
@@ -89,12 +107,14 @@ class StateDescriber {
       if (!node.is_row_by_row() && (node.kind != NodeKind::kCheckUnique || node.is_ordered)) {
         StepDescription& step =
             state_.steps.emplace_back(describe_step(query, node, outputs, output));
+        add_traits(node, output, step);
         step.query = query_index;
         step.node = outputs.size();
         output.steps.insert(state_.steps.size() - 1);
         if (!step.is_auxiliary) {
           output.retracting_steps.clear();
           output.transformations.clear();
+          output.lookups.clear();
         }
         if (!step.is_auxiliary && node.is_updating) {
           output.retracting_steps = {state_.steps.size() - 1};
@@ -131,11 +151,48 @@ class StateDescriber {
       all.steps.insert(input.steps.begin(), input.steps.end());
       all.retracting_steps.insert(input.retracting_steps.begin(), input.retracting_steps.end());
       all.transformations += input.transformations;
+      all.lookups += input.lookups;
+      all.fixed_rows.insert(input.fixed_rows.begin(), input.fixed_rows.end());
+      all.code.insert(input.code.begin(), input.code.end());
     }
+    if (node.kind == NodeKind::kLookup) {
+      all.lookups += node.step.fixed_rows_hash;
+    } else if (!node.step.fixed_rows_hash.empty()) {
+      all.fixed_rows.insert(node.step.fixed_rows_hash);
+    }
+    all.code.merge(fingerprints_of(node));
     if (!all.retracting_steps.empty()) {
       all.transformations += text + "\n";
     }
     return all;
+  }
+
+  [[nodiscard]] std::set<std::string> fingerprints_of(const kernel::PlanNode& node) const {
+    std::set<std::string> all;
+    for (const kernel::Statement& statement : job_.statements()) {
+      if (node.text.find(statement.function.name + "(") != std::string::npos) {
+        std::ranges::copy(statement.function.fingerprints(), std::inserter(all, all.end()));
+      }
+    }
+    return all;
+  }
+
+  void add_traits(const kernel::PlanNode& node, const Upstream& upstream,
+                  StepDescription& step) const {
+    for (const auto& [source, key] : node.step.key) {
+      if (key.find(kernel::kUnknownKeyFunction) == std::string::npos) {
+        step.add_trait(trait::kKeyPrefix + source, key);
+      }
+    }
+    step.add_trait(trait::kLookups, upstream.lookups);
+    step.add_trait(trait::kCode, hash_of_words(fingerprints_of(node)));
+    step.add_trait(trait::kUpstreamCode, hash_of_words(upstream.code));
+    if (!upstream.fixed_rows.empty()) {
+      std::vector<std::string> scripts;
+      std::ranges::transform(job_.spec().scripts, std::back_inserter(scripts), &SqlScript::text);
+      step.add_trait(trait::kFixedRows, hash_of_words(upstream.fixed_rows));
+      step.add_trait(trait::kScript, hash_of_words(scripts));
+    }
   }
 
   static StepDescription describe_step(const kernel::Statement& query, const kernel::PlanNode& node,
@@ -175,6 +232,9 @@ class StateDescriber {
       }
       step.inputs.push_back(converts_rows ? std::move(columns) : InputColumns());
     }
+    step.add_trait(trait::kShape, std::to_string(hash64(without_keys(step.definition))));
+    std::erase(step.definition, kernel::kKeyBegin);
+    std::erase(step.definition, kernel::kKeyEnd);
     // A retraction must be computed as its row was.
     if (!upstream.retracting_steps.empty()) {
       step.definition = "of updates #" +
@@ -223,6 +283,22 @@ bool append_signature(const JobPlan& job, const kernel::Plan& plan, std::string&
 }
 
 }  // namespace
+
+void StepDescription::add_trait(const std::string& trait_name, const std::string& value) {
+  if (!value.empty()) {
+    sinks.push_back('\0' + trait_name + '\0' + value);
+  }
+}
+
+std::map<std::string, std::string> StepDescription::traits() const {
+  std::map<std::string, std::string> found;
+  for (const std::string& entry : sinks) {
+    if (const size_t end = entry.find('\0', 1); is_trait(entry) && end != std::string::npos) {
+      found[entry.substr(1, end - 1)] = entry.substr(end + 1);
+    }
+  }
+  return found;
+}
 
 StateDescription describe_state(const JobPlan& job) { return StateDescriber(job).run(); }
 

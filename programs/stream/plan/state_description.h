@@ -5,6 +5,7 @@
 // These structs are stored records (verb/bytes.h).
 #pragma once
 
+#include <map>
 #include <string>
 #include <vector>
 
@@ -23,6 +24,17 @@ struct InputColumns {
   }
   bool operator==(const InputColumns&) const = default;
 };
+
+// The names of the traits of a step. A trait that is missing is unknown, and matches any value.
+namespace trait {
+inline constexpr const char* kKeyPrefix = "key ";   // with a source: see kernel::Derivations
+inline constexpr const char* kShape = "shape";      // a hash of the definition without its keys
+inline constexpr const char* kLookups = "lookups";  // the fixed tables joined with its updates
+inline constexpr const char* kFixedRows = "fixed";  // the fixed tables whose rows it has received
+inline constexpr const char* kScript = "script";    // a hash of the script; only with kFixedRows
+inline constexpr const char* kCode = "code";        // the fingerprints of its Python functions
+inline constexpr const char* kUpstreamCode = "upstream";
+}  // namespace trait
 
 // A plan node that keeps state. See kernel::PlanNode::Step for the fields that they share.
 struct StepDescription {
@@ -54,6 +66,12 @@ struct StepDescription {
     io("retracting_steps", self.retracting_steps);
   }
   bool operator==(const StepDescription&) const = default;
+
+  // Traits are further facts about the step. They are stored as entries of `sinks`, because 0.3.0
+  // refuses a record with more fields, but ignores a sink that it does not know.
+  [[nodiscard]] static bool is_trait(const std::string& sink) { return sink.starts_with('\0'); }
+  void add_trait(const std::string& trait_name, const std::string& value);  // unless it is empty
+  [[nodiscard]] std::map<std::string, std::string> traits() const;
 };
 
 struct TableDescription {

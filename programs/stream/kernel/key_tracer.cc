@@ -1,0 +1,292 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/stream/kernel/key_tracer.h"
+
+#include <algorithm>
+
+#include "base/hash.h"
+#include "programs/stream/kernel/function_statement.h"
+#include "programs/stream/kernel/planner.h"
+
+namespace quorate::stream::kernel {
+namespace {
+
+// A longer text is replaced by its hash, because each subquery can double the length.
+constexpr size_t kDerivationBytesMax = 200;
+
+std::string bounded_derivation(const std::string& text) {
+  if (text.find(kUnknownKeyFunction) != std::string::npos) {
+    return kUnknownKeyFunction;
+  }
+  return text.size() > kDerivationBytesMax ? "#" + std::to_string(hash64(text)) : text;
+}
+
+// A column from one side of a join does not depend on the sources of the other side.
+std::string derivation_from(const ColumnOrigin& origin, const std::string& source) {
+  const auto found = origin.value.find(source);
+  return found == origin.value.end() ? "_" : found->second;
+}
+
+Derivations from_each(const std::set<std::string>& sources, const std::string& text) {
+  Derivations derivations;
+  for (const std::string& source : sources) {
+    derivations[source] = text;
+  }
+  return derivations;
+}
+
+void append_derivation(const std::string& text, std::string& list) {
+  list += (list.empty() ? "" : ", ") + text;
+}
+
+std::string definition_of_column(const ConnectorTable& table, const std::string& name) {
+  std::map<std::string, std::string> definitions;
+  for (const ComputedColumn& column : table.computed_columns) {
+    std::string text = column.expression;
+    for (const auto& [earlier, definition] : definitions) {
+      if (column.expression.find(earlier) != std::string::npos) {
+        text += " with " + definition;
+      }
+    }
+    definitions[column.name] = bounded_derivation(text);
+  }
+  return definitions.contains(name) ? definitions.at(name) : name;
+}
+
+ColumnOrigin origin_in_union(const std::vector<std::vector<ColumnOrigin>>& inputs, size_t column) {
+  std::map<std::string, std::set<std::string>> alternatives;
+  for (const std::vector<ColumnOrigin>& input : inputs) {
+    for (const auto& [source, text] : input[column].value) {
+      alternatives[source].insert(text);
+    }
+  }
+  ColumnOrigin origin;
+  for (const auto& [source, texts] : alternatives) {
+    for (const std::string& text : texts) {
+      append_derivation(text, origin.value[source]);
+    }
+    origin.value[source] = bounded_derivation(origin.value[source]);
+  }
+  return origin;
+}
+
+ColumnOrigin origin_of_step(const PythonFunction& function,
+                            const std::vector<ColumnOrigin>& arguments,
+                            const std::set<std::string>& sources) {
+  ColumnOrigin row{.value = from_each(sources, "value"), .is_row = true};
+  for (const ColumnOrigin& argument : arguments) {
+    row.fields.insert(argument.fields.begin(), argument.fields.end());
+  }
+  if (function.fingerprints().empty() &&
+      function.option("step").find("key_by ") != std::string::npos) {
+    row.fields["key"] = from_each(sources, kUnknownKeyFunction);
+  }
+  for (const std::string& fingerprint : function.fingerprints()) {
+    if (fingerprint.starts_with("key_by#")) {
+      row.fields["key"] = from_each(sources, fingerprint);
+    }
+  }
+  return row;
+}
+
+ColumnOrigin origin_of_field(const duckdb::BoundFunctionExpression& extract,
+                             const ColumnOrigin& row, const std::set<std::string>& sources) {
+  const duckdb::Expression& field = *extract.GetChildren()[1];
+  const std::string name = field.GetExpressionClass() == duckdb::ExpressionClass::BOUND_CONSTANT
+                               ? field.Cast<duckdb::BoundConstantExpression>().GetValue().ToString()
+                               : field.ToString();
+  if (name == "value" && extract.GetReturnType().IsNested()) {
+    return row;  // a step that returns its failures wraps its rows
+  }
+  const auto found = row.fields.find(name);
+  return {found == row.fields.end() ? from_each(sources, name) : found->second};
+}
+
+std::string text_with_arguments(const duckdb::Expression& expression,
+                                const std::vector<ColumnOrigin>& arguments,
+                                const std::string& source) {
+  const auto copy = expression.Copy();
+  auto argument = arguments.begin();
+  duckdb::ExpressionIterator::EnumerateChildren(
+      *copy, [&](duckdb::unique_ptr<duckdb::Expression>& child) {
+        child = duckdb::make_uniq<duckdb::BoundColumnRefExpression>(
+            duckdb::Identifier(derivation_from(*argument++, source)), child->GetReturnType(),
+            duckdb::ColumnBinding());
+      });
+  const PythonFunction* const function = python_function_of(expression);
+  return bounded_derivation(copy->ToString() +
+                            (function ? "#" + std::to_string(hash64(function->source)) : ""));
+}
+
+// Returns the keys of a clause with one input.
+std::vector<const duckdb::Expression*> grouping_keys_of(const duckdb::LogicalOperator& op) {
+  std::vector<const duckdb::Expression*> keys;
+  const auto add_all = [&keys](const auto& expressions) {
+    for (const auto& expression : expressions) {
+      keys.push_back(expression.get());
+    }
+  };
+  if (op.type == duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY) {
+    add_all(op.Cast<duckdb::LogicalAggregate>().groups);
+  } else if (op.type == duckdb::LogicalOperatorType::LOGICAL_DISTINCT) {
+    add_all(op.Cast<duckdb::LogicalDistinct>().distinct_targets);
+  } else if (const auto* const call = keyed_call_in(op)) {
+    keys.push_back(call->GetChildren()[1].get());
+  }
+  for (const auto& expression : op.expressions) {
+    if (expression->GetExpressionClass() == duckdb::ExpressionClass::BOUND_WINDOW) {
+      add_all(expression->Cast<duckdb::BoundWindowExpression>().Partitions());
+    } else if (const auto session = session_of(*expression); session && keys.empty()) {
+      keys.push_back(&session->key);
+    }
+  }
+  return keys;
+}
+
+}  // namespace
+
+void KeyTracer::add_keys(const duckdb::LogicalOperator& op, Derivations& keys) const {
+  if (const auto found = keys_.find(&op); found != keys_.end()) {
+    for (const auto& [source, text] : found->second) {
+      append_derivation(text, keys[source]);
+    }
+  }
+}
+
+std::vector<ColumnOrigin> KeyTracer::origins_of(duckdb::LogicalOperator& op) const {
+  std::vector<ColumnOrigin> origins;
+  for (const duckdb::ColumnBinding& column : op.GetColumnBindings()) {
+    const auto found = origins_.find(column);
+    origins.push_back(found == origins_.end() ? ColumnOrigin() : found->second);
+  }
+  return origins;
+}
+
+KeyTracer::Sources KeyTracer::visit(duckdb::LogicalOperator& op,
+                                    const std::map<std::string, ConnectorTable>& streams) {
+  using enum duckdb::LogicalOperatorType;
+  if (op.type == LOGICAL_GET && op.children.empty()) {
+    return visit_scan(op.Cast<duckdb::LogicalGet>(), stream_of(op, streams));
+  }
+  Sources sources;
+  std::vector<std::vector<ColumnOrigin>> inputs;
+  for (const auto& child : op.children) {
+    sources.merge(visit(*child, streams));
+    inputs.push_back(origins_of(*child));
+  }
+  const auto columns = op.GetColumnBindings();
+  const auto trace_all = [&](const auto& expressions, size_t first_column) {
+    for (size_t i = 0; i < expressions.size(); ++i) {
+      origins_[columns[first_column + i]] = trace(*expressions[i], sources);
+    }
+  };
+  if (op.type == LOGICAL_AGGREGATE_AND_GROUP_BY) {
+    const auto& groups = op.Cast<duckdb::LogicalAggregate>().groups;
+    trace_all(groups, 0);
+    trace_all(op.expressions, groups.size());
+  } else if (op.type == LOGICAL_PROJECTION || op.type == LOGICAL_WINDOW ||
+             op.type == LOGICAL_UNNEST) {
+    trace_all(op.expressions, columns.size() - op.expressions.size());
+  } else if (op.type == LOGICAL_UNION || op.type == LOGICAL_EXCEPT ||
+             op.type == LOGICAL_INTERSECT) {
+    for (size_t i = 0; i < columns.size(); ++i) {
+      origins_[columns[i]] = origin_in_union(inputs, i);
+    }
+  }
+  record_keys(op, sources);
+  return sources;
+}
+
+// All fixed tables together count as one source without a name.
+KeyTracer::Sources KeyTracer::visit_scan(duckdb::LogicalGet& scan, const ConnectorTable* stream) {
+  const auto columns = scan.GetColumnBindings();
+  Sources sources = {stream == nullptr ? "" : stream->name};
+  for (size_t i = 0; i < std::min(columns.size(), scan.GetColumnIds().size()); ++i) {
+    const auto& index = scan.GetColumnIndex(columns[i]);
+    if (index.IsVirtualColumn()) {
+      continue;
+    }
+    const std::string name = scan.GetColumnName(index).GetIdentifierName();
+    if (stream != nullptr && stream->is_view) {
+      origins_[columns[i]] = stream->origins.at(index.GetPrimaryIndex());
+    } else {
+      origins_[columns[i]] = {
+          from_each(sources, stream ? definition_of_column(*stream, name) : name)};
+    }
+  }
+  if (stream == nullptr) {
+    return sources;
+  }
+  for (const std::string& name : stream->key) {
+    append_derivation(definition_of_column(*stream, name), keys_[&scan][stream->name]);
+  }
+  for (const ColumnOrigin& origin : stream->origins) {
+    for (const auto& [source, text] : origin.value) {
+      sources.insert(source);
+    }
+  }
+  return sources;
+}
+
+void KeyTracer::record_keys(duckdb::LogicalOperator& op, const Sources& sources) {
+  using enum duckdb::LogicalOperatorType;
+  std::vector<ColumnOrigin> keys;
+  for (const duckdb::Expression* const key : grouping_keys_of(op)) {
+    keys.push_back(trace(*key, sources));
+  }
+  if (op.type == LOGICAL_EXCEPT || op.type == LOGICAL_INTERSECT) {
+    keys = origins_of(op);
+  }
+  std::map<std::string, std::set<std::string>> equalities;  // their order has no meaning
+  if (op.type == LOGICAL_COMPARISON_JOIN || op.type == LOGICAL_ASOF_JOIN ||
+      op.type == LOGICAL_DELIM_JOIN) {
+    for (const auto& condition : op.Cast<duckdb::LogicalComparisonJoin>().conditions) {
+      for (const std::string& source : is_equality(condition) ? sources : Sources()) {
+        equalities[source].insert(derivation_from(trace(condition.GetLHS(), sources), source) +
+                                  " = " +
+                                  derivation_from(trace(condition.GetRHS(), sources), source));
+      }
+    }
+  }
+  for (const std::string& source : sources) {
+    for (const ColumnOrigin& key : keys) {
+      append_derivation(derivation_from(key, source), keys_[&op][source]);
+    }
+    for (const std::string& equality : equalities[source]) {
+      append_derivation(equality, keys_[&op][source]);
+    }
+  }
+}
+
+ColumnOrigin KeyTracer::trace(const duckdb::Expression& expression, const Sources& sources) const {
+  if (expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF) {
+    const auto found = origins_.find(expression.Cast<duckdb::BoundColumnRefExpression>().Binding());
+    return found == origins_.end() ? ColumnOrigin() : found->second;
+  }
+  std::vector<ColumnOrigin> arguments;
+  duckdb::ExpressionIterator::EnumerateChildren(expression, [&](const duckdb::Expression& child) {
+    arguments.push_back(trace(child, sources));
+  });
+  const PythonFunction* const function = python_function_of(expression);
+  if (function != nullptr && (function->is_keyed() || function->options.contains("step"))) {
+    return origin_of_step(*function, arguments, sources);
+  }
+  if (const auto* const extract = as_call(expression, "struct_extract");
+      extract != nullptr && arguments[0].is_row) {
+    return origin_of_field(*extract, arguments[0], sources);
+  }
+  if (expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_UNNEST &&
+      arguments[0].is_row) {
+    return arguments[0];
+  }
+  ColumnOrigin origin;
+  for (const std::string& source : sources) {
+    origin.value[source] = text_with_arguments(expression, arguments, source);
+  }
+  for (size_t i = 0; as_call(expression, "struct_pack") != nullptr && i < arguments.size(); ++i) {
+    const auto& fields = duckdb::StructType::GetChildTypes(expression.GetReturnType());
+    origin.fields[fields[i].first.GetIdentifierName()] = arguments[i].value;
+  }
+  return origin;
+}
+
+}  // namespace quorate::stream::kernel

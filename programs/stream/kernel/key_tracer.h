@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+// KeyTracer: finds out how the keys of a logical plan are computed from the columns of its sources,
+// whatever the subqueries and views in between call them. An edit must not change that.
+//
+// A step of the Python builder and a keyed function count as maps, whose code may change. Each
+// column of their rows is assumed to be the input column of that name, unless key_by() computes it.
+#pragma once
+
+#include <map>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "programs/stream/kernel/duckdb.h"
+#include "programs/stream/kernel/engine.h"
+
+namespace quorate::stream::kernel {
+
+class KeyTracer {
+ public:
+  KeyTracer() = default;
+  KeyTracer(duckdb::LogicalOperator& plan, const std::map<std::string, ConnectorTable>& streams) {
+    (void)visit(plan, streams);
+  }
+
+  // Adds the keys by which the clause groups or joins its rows.
+  void add_keys(const duckdb::LogicalOperator& op, Derivations& keys) const;
+  [[nodiscard]] std::vector<ColumnOrigin> origins_of(duckdb::LogicalOperator& op) const;
+
+ private:
+  using Sources = std::set<std::string>;
+
+  // Returns the tables that the clause and those below it read.
+  Sources visit(duckdb::LogicalOperator& op, const std::map<std::string, ConnectorTable>& streams);
+  Sources visit_scan(duckdb::LogicalGet& scan, const ConnectorTable* stream);
+  void record_keys(duckdb::LogicalOperator& op, const Sources& sources);
+  [[nodiscard]] ColumnOrigin trace(const duckdb::Expression& expression,
+                                   const Sources& sources) const;
+
+  duckdb::column_binding_map_t<ColumnOrigin> origins_;
+  std::map<const duckdb::LogicalOperator*, Derivations> keys_;
+};
+
+}  // namespace quorate::stream::kernel
