@@ -14,13 +14,15 @@ class Gateway:
         self.settings = {}
         self.jobs = []  # id, name, state
         self.latest = {}  # the last checkpoint and savepoint, by job id
-        self.error = ""  # it has occurred at the time 5
+        self.error = ""
+        self.failed_at = [5]  # the times at which that error has occurred, the newest first
         self.rows = 0
         self.version = "2.3.1"  # of the job manager
         self.results = {}
         self.refuses = None  # statements that contain this text fail
         self.loses = None  # the next statement with this text runs, but its response is dropped
         self.has_rival = False  # an earlier submission of the same job arrives just before each one
+        self.is_planning = False  # the statement that starts a job does not end
         self.is_away = False
         self.finishes_before_stop = False  # a job reads its last row just as it is told to stop
         self.session = 1
@@ -74,6 +76,8 @@ class Gateway:
             return None
         self.statements.append(statement)
         if statement.startswith(("INSERT", "EXECUTE")):
+            if self.is_planning:
+                return "RUNNING"
             if self.has_rival:  # Flink refuses a second job with the same id
                 self.jobs.append((self.settings["$internal.pipeline.job-id"],
                                   self.settings["pipeline.name"], "RUNNING"))
@@ -93,12 +97,14 @@ class Gateway:
             self.latest[job] = {"savepoint": {"id": 99, "checkpoint_type": "SYNC_SAVEPOINT",
                                               "external_path": f"savepoint-{int(job, 16)}"}}
             self.end("FINISHED", job)
+        errors = [{"stacktrace": self.error, "timestamp": at} for at in self.failed_at
+                  if self.error]
         return {"": {"vertices": [{"name": "Source: a", "metrics": {"read-records": self.rows}}]},
                 "/checkpoints": {"latest": self.latest.get(job)},
                 f"/savepoints/{job}": {"status": {"id": "COMPLETED"},
                                        "operation": {"location": "savepoint"}},
-                "/exceptions?maxExceptions=1": {
-                    "exceptionHistory": {"entries": [{"stacktrace": self.error, "timestamp": 5}]}}
+                "/exceptions": {"exceptionHistory": {"entries": errors}},
+                "/exceptions?maxExceptions=1": {"exceptionHistory": {"entries": errors[:1]}}
                 }.get(action, {})
 
     def answer(self, method, path, body):
@@ -130,6 +136,8 @@ class Gateway:
             return 200, {"operationHandle": operation}
         if match := re.fullmatch(f"{session}/operations/([0-9]+)/(status|result/0)", path):
             result = self.results[match[1]]
+            if result == "RUNNING":
+                return 200, {"status": result}
             if match[2] == "status":
                 return 200, {"status": "FINISHED" if result else "ERROR"}
             return (200, result) if result else (500, {"errors": [

@@ -110,7 +110,8 @@ class Site:
         return found
 
     def cancel(self, name):
-        assert quorate(self.cluster, "cancel", name).returncode == 0
+        assert quorate(self.cluster, "cancel", name, "--wait", f"{WITHIN}s",
+                       within=WITHIN).returncode == 0
         wait_until(lambda: self.flink.free_slots() == self.flink.slots, within=WITHIN)
 
     def send(self, topic, rows, partitions=2):

@@ -67,10 +67,10 @@ class Workers:
         self.log.close()
 
 
-def quorate(cluster, *words):
+def quorate(cluster, *words, within=60):
     node = random.choice(cluster.running())
     return subprocess.run([BINARY, "stream", *words, "--node", f"127.0.0.1:{node.http}"],
-                          capture_output=True, text=True, timeout=60, check=False)
+                          capture_output=True, text=True, timeout=within, check=False)
 
 
 def status(cluster, job):

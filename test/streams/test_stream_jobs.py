@@ -13,6 +13,8 @@ import redis
 
 from cluster import BINARY, Cluster
 from flink_gateway import Gateway
+from quorate import TimedOut
+from quorate.streams import SubmittedJob
 from s3_store import Store
 from stream_cluster import (QUERY, SOURCE, TABLES, Workers, accept_tables, kill_one, produce,
                             quorate, read_results, status, submit, undisturbed, wait_for)
@@ -243,17 +245,17 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         start_over()
         wait_until(lambda: len(flink.jobs) == 2 and status(cluster, "pages").get("checkpoint"))
         assert quorate(cluster, "cancel", "pages").returncode == 0
-        wait_until(lambda: flink.jobs[-1][2] == "FINISHED")
+        assert flink.jobs[-1][2] == "FINISHED"
 
-        # Soon after the cancellation, the cluster's job is replaced or removed.
+        # Soon after a forced cancellation, the cluster's job is replaced or removed.
         start_over()
         wait_until(lambda: status(cluster, "pages").get("checkpoint"))
-        assert quorate(cluster, "cancel", "pages").returncode == 0
+        assert quorate(cluster, "cancel", "pages", "--force").returncode == 0
         with flink.session_lock:  # otherwise, the new job may cancel the old run first
             start_over()
             wait_until(lambda: flink.jobs[2][2] == "FINISHED")
         wait_until(lambda: status(cluster, "pages").get("checkpoint"))
-        assert quorate(cluster, "cancel", "pages").returncode == 0
+        assert quorate(cluster, "cancel", "pages", "--force").returncode == 0
         assert quorate(cluster, "delete", "pages").returncode == 0
         wait_until(lambda: flink.jobs[3][2] == "FINISHED")
         start_over()
@@ -265,7 +267,7 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
             worker.kill()
             worker.wait()
         workers.running.clear()
-        assert quorate(cluster, "cancel", "pages").returncode == 0
+        assert quorate(cluster, "cancel", "pages", "--force").returncode == 0
         flink.loses = "INSERT"  # the response to the statement that starts the job
         start_over()
         workers.start()
@@ -289,6 +291,66 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         wait_until(lambda: status(cluster, "pages")["state"] == "failed")
         assert "no such function" in status(cluster, "pages")["error"]
         keep(cluster)
+
+
+def test_cancel_waits_until_a_worker_has_stopped_the_job_in_flink(tmp_path, directory):
+    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
+            Workers(cluster.start(), tmp_path) as workers:
+        runner = ("--runner", f"flink={flink.url}")
+        workers.start()
+        submit(cluster, tmp_path, "pages", FLINK, *runner)
+        wait_until(lambda: status(cluster, "pages").get("url"))
+        workers.running[0].terminate()
+        workers.running.pop().wait()
+        done = quorate(cluster, "cancel", "pages", "--wait", "0")
+        assert done.returncode != 0 and "waits for a worker" in done.stderr, done.stderr
+        assert "--force" in done.stderr and status(cluster, "pages")["state"] == "stopping"
+        assert cluster.nodes[1].client().get("/jobs/pages/status").json()["status"] == "CANCELED"
+        for words in (["delete", "pages"], ["resume", "pages"],
+                      ["submit", tmp_path / "pages.sql", "--from", "pages", *runner]):
+            assert "still stopping" in quorate(cluster, *words).stderr, words
+        with SubmittedJob("pages", f"127.0.0.1:{cluster.nodes[1].http}") as job:
+            with pytest.raises(TimedOut):
+                job.cancel(0)
+            workers.start()
+            job.cancel()
+        assert flink.jobs[0][2] == "FINISHED" and status(cluster, "pages")["state"] == "cancelled"
+        flink.jobs = [("0", "Flink has restarted", "FINISHED")]
+        assert quorate(cluster, "resume", "pages").returncode == 0
+        wait_until(lambda: len(flink.jobs) == 2)
+        assert flink.settings["execution.state-recovery.path"] == "savepoint-1"
+        flink.go_away()
+        assert quorate(cluster, "cancel", "pages", "--wait", "0").returncode != 0
+        assert quorate(cluster, "cancel", "pages", "--force").stdout == "cancelled\n"
+
+
+def test_cancel_prevents_a_run_that_flink_is_planning_for_a_dead_worker(tmp_path, directory):
+    """Flink accepts only one job with each id."""
+    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
+            Workers(cluster.start(), tmp_path) as workers:
+        flink.is_planning = True
+        workers.start()
+        submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+        wait_until(lambda: "RUNNING" in list(flink.results.values()))
+        planned, flink.is_planning = flink.settings["$internal.pipeline.job-id"], False
+        assert quorate(cluster, "cancel", "pages", "--wait", "0").returncode != 0
+        kill_one(workers)
+        assert quorate(cluster, "cancel", "pages").stdout == "cancelled\n"
+        assert [state for _, _, state in flink.jobs] == ["CANCELED"]
+        assert flink.settings["$internal.pipeline.job-id"] == planned
+
+
+def test_restarts_in_flink_count_as_failures_and_not_as_checkpoints(tmp_path, directory):
+    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
+            Workers(cluster.start(), tmp_path) as workers:
+        workers.start()
+        submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+        wait_until(lambda: flink.jobs)
+        flink.latest[flink.jobs[0][0]] = {"completed": {"id": 1, "external_path": "chk-1"}}
+        before = wait_until(lambda: (seen := status(cluster, "pages")).get("checkpoints") and seen)
+        flink.error, flink.failed_at = "no broker", [900_003, 900_002, 900_001, 5]
+        after = wait_until(lambda: (seen := status(cluster, "pages"))["failures"] == 3 and seen)
+        assert after["checkpoint_at_ms"] == before["checkpoint_at_ms"]
 
 
 def test_a_rescale_does_not_repeat_a_job_that_has_finished_in_flink(tmp_path, directory):
@@ -337,7 +399,7 @@ def test_a_job_in_flink_resumes_from_its_last_state(tmp_path, directory, keep):
         flink.loses = "INSERT"
         assert restart("rescale", "pages", "3") == ["savepoint-1", "3"]
         assert quorate(cluster, "cancel", "pages").returncode == 0
-        wait_until(lambda: "/completed/" in status(cluster, "pages")["url"])
+        assert "/completed/" in status(cluster, "pages")["url"]
         flink.jobs = [("0", "Flink has forgotten the job", "FINISHED")] * 2
         assert restart("resume", "pages", "--parallel", "2") == ["savepoint-2", "2"]
 

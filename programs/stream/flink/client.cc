@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <set>
 #include <thread>
 
 #include "base/parse.h"
@@ -19,6 +20,13 @@ namespace json = boost::json;
 constexpr auto kOperationPollInterval = std::chrono::milliseconds(100);
 // The classes in java/ depend on internals of this release (java/Executor.java).
 constexpr std::string_view kFlinkRelease = "2.3.";
+// The metric of a partition has the name SOURCE.split.TOPIC-NUMBER.watermark.currentWatermark.
+constexpr std::string_view kSplitInfix = ".split.";
+constexpr std::string_view kSplitWatermarkSuffix = ".watermark.currentWatermark";
+// The partitions of a healthy topic may be this far apart in event time.
+constexpr uint64_t kPartitionSkewMillisMax = 30'000;
+// A later watermark stands for the end of the input.
+constexpr uint64_t kWatermarkMillisMax = 1'000'000'000'000'000;
 
 // Returns the value at a JSON pointer, or null.
 json::value value_at(const json::value& root, const std::string& pointer) {
@@ -330,39 +338,101 @@ Result<FlinkError> FlinkClient::last_error(const std::string& id) {
                     count_at(*errors, "/exceptionHistory/entries/0/timestamp")};
 }
 
+Result<uint64_t> FlinkClient::consecutive_failures(const std::string& id, uint64_t recovery_ms) {
+  const auto errors = call_api(*job_manager_, "GET", "/jobs/" + id + "/exceptions");
+  RETURN_IF_ERROR(errors);
+  const json::array entries = list_at(*errors, "/exceptionHistory/entries");  // the newest first
+  const auto recovery =
+      std::ranges::adjacent_find(entries, [recovery_ms](const auto& later, const auto& earlier) {
+        return count_at(later, "/timestamp") > count_at(earlier, "/timestamp") + recovery_ms;
+      });
+  return std::min<uint64_t>(entries.size(), static_cast<uint64_t>(recovery - entries.begin()) + 1);
+}
+
+// All values are milliseconds, and 0 if there is no watermark yet.
+struct FlinkClient::Watermarks {
+  std::set<uint64_t> of_tasks;  // those that have an input from another task
+  std::map<std::string, std::set<std::pair<uint64_t, std::string>>> of_partitions;  // by source
+
+  // A job whose tasks all are sources has no step that waits for a partition.
+  [[nodiscard]] uint64_t lowest() const {
+    std::set<uint64_t> candidates = of_tasks;
+    for (const auto& [source, partitions] : of_partitions) {
+      if (of_tasks.empty()) {
+        candidates.insert(partitions.rbegin()->first);
+      }
+    }
+    const auto found = candidates.upper_bound(0);
+    return found == candidates.end() || *found > kWatermarkMillisMax ? 0 : *found;
+  }
+
+  // The watermark of a task has passed a partition that is idle.
+  [[nodiscard]] std::string slow_partition() const {
+    for (const auto& [source, partitions] : of_partitions) {
+      const auto& [watermark, name] = *partitions.begin();
+      if (of_tasks.contains(watermark) &&
+          partitions.rbegin()->first > watermark + kPartitionSkewMillisMax) {
+        return name;
+      }
+    }
+    return "";
+  }
+};
+
 Result<FlinkMetrics> FlinkClient::metrics(const std::string& id) {
   const auto job = call_api(*job_manager_, "GET", "/jobs/" + id);
   RETURN_IF_ERROR(job);
   FlinkMetrics totals;
+  Watermarks watermarks;
   for (const json::value& vertex : list_at(*job, "/vertices")) {
     // Unlike the metrics of its operators, this count is exact once a task has ended.
     if (text_at(vertex, "/name").starts_with("Source: ")) {
       totals.rows += count_at(vertex, "/metrics/read-records");
     }
-    RETURN_IF_ERROR(add_metrics("/jobs/" + id + "/vertices/" + text_at(vertex, "/id"), totals));
+    RETURN_IF_ERROR(
+        add_metrics("/jobs/" + id + "/vertices/" + text_at(vertex, "/id"), totals, watermarks));
   }
+  totals.watermark_ms = totals.lacks_watermark ? 0 : watermarks.lowest();
+  totals.slow_partition = totals.has_timed_step ? watermarks.slow_partition() : "";
   return totals;
 }
 
-Status FlinkClient::add_metrics(const std::string& vertex, FlinkMetrics& metrics) {
+Status FlinkClient::add_metrics(const std::string& vertex, FlinkMetrics& metrics,
+                                Watermarks& watermarks) {
   const std::string path = vertex + "/subtasks/metrics";
+  const auto read = [&](const std::string& aggregate, const std::string& name) -> Result<uint64_t> {
+    const auto value =
+        call_api(*job_manager_, "GET", path + "?agg=" + aggregate + "&get=" + percent_encode(name));
+    RETURN_IF_ERROR(value);
+    return count_at(*value, "/0/" + aggregate);
+  };
   const auto available = call_api(*job_manager_, "GET", path);
   RETURN_IF_ERROR(available);
+  bool has_timed_step = false;
+  bool lacks_watermark = false;
   for (const json::value& metric : list_at(*available, "")) {
     const std::string name = text_at(metric, "/id");
+    has_timed_step |= counts_late_rows(name);
     if (uint64_t* const total = total_for_metric(name, metrics)) {
-      const auto value =
-          call_api(*job_manager_, "GET", path + "?agg=sum&get=" + percent_encode(name));
-      RETURN_IF_ERROR(value);
-      *total += count_at(*value, "/0/sum");
-    }
-    if (counts_late_rows(name)) {
-      const auto lowest =
-          call_api(*job_manager_, "GET", path + "?agg=min&get=currentInputWatermark");
+      const auto sum = read("sum", name);
+      RETURN_IF_ERROR(sum);
+      *total += *sum;
+    } else if (name == "currentInputWatermark") {
+      const auto lowest = read("min", name);
       RETURN_IF_ERROR(lowest);
-      metrics.lacks_watermark = metrics.lacks_watermark || count_at(*lowest, "/0/min") == 0;
+      watermarks.of_tasks.insert(*lowest);
+      lacks_watermark = *lowest == 0;
+    } else if (const size_t split = name.find(kSplitInfix);
+               split != name.npos && name.ends_with(kSplitWatermarkSuffix)) {
+      const auto watermark = read("max", name);
+      RETURN_IF_ERROR(watermark);
+      const size_t begin = split + kSplitInfix.size();
+      watermarks.of_partitions[name.substr(0, split)].emplace(
+          *watermark, name.substr(begin, name.size() - kSplitWatermarkSuffix.size() - begin));
     }
   }
+  metrics.has_timed_step |= has_timed_step;
+  metrics.lacks_watermark |= has_timed_step && lacks_watermark;
   return Status::success();
 }
 

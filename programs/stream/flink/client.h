@@ -58,7 +58,11 @@ struct FlinkMetrics {
   uint64_t lag = 0;
   uint64_t skipped_lines = 0;
   uint64_t late_rows = 0;        // rows that Flink has aggregated in advance count as one
-  bool lacks_watermark = false;  // a step that runs by event time has not received one yet
+  bool has_timed_step = false;   // a step runs by event time
+  bool lacks_watermark = false;  // such a step has not received a watermark yet
+  uint64_t watermark_ms = 0;     // the lowest one; 0: unknown
+  // A partition whose watermark is far behind the others of its topic, and holds back a step.
+  std::string slow_partition = {};
 };
 
 class FlinkClient {
@@ -83,6 +87,8 @@ class FlinkClient {
   [[nodiscard]] Result<std::vector<FlinkJobStatus>> jobs();
   [[nodiscard]] Result<FlinkCheckpoint> last_checkpoint(const std::string& id);
   [[nodiscard]] Result<FlinkError> last_error(const std::string& id);
+  // Returns how often the job has failed since it last ran for `recovery_ms`. Flink remembers 16.
+  [[nodiscard]] Result<uint64_t> consecutive_failures(const std::string& id, uint64_t recovery_ms);
   [[nodiscard]] Result<FlinkMetrics> metrics(const std::string& id);
   [[nodiscard]] std::string web_ui_url(const FlinkJobStatus& job) const;
   // Returns the folder of the job's checkpoints, or "" if Flink keeps them in memory.
@@ -97,7 +103,9 @@ class FlinkClient {
   [[nodiscard]] Status check_version();
   [[nodiscard]] std::string gateway_setting(const std::string& name,
                                             const std::string& fallback = "") const;
-  [[nodiscard]] Status add_metrics(const std::string& vertex, FlinkMetrics& metrics);
+  struct Watermarks;
+  [[nodiscard]] Status add_metrics(const std::string& vertex, FlinkMetrics& metrics,
+                                   Watermarks& watermarks);
 
   client::HttpClient gateway_;
   std::unique_ptr<client::HttpClient> job_manager_;

@@ -13,6 +13,7 @@
 #include "programs/stream/connectors/cluster/table_version_guard.h"
 #include "programs/stream/flink/client.h"
 #include "programs/stream/flink/translate.h"
+#include "programs/stream/operators/operator.h"
 #include "programs/system/stop_signal.h"
 #include "verb/bytes.h"
 
@@ -24,10 +25,14 @@ using flink::FlinkJobStatus;
 constexpr auto kStatusPollInterval = std::chrono::milliseconds(500);
 // Flink refreshes its metrics only every ten seconds, and reading them takes many requests.
 constexpr auto kFlinkMetricsInterval = std::chrono::seconds(5);
-// A cancelled job occupies its worker's slot for this long if Flink does not respond.
+// A job that has ended occupies its worker's slot for this long if Flink does not respond.
 constexpr auto kFlinkStopTimeout = std::chrono::minutes(1);
 // The engine's timeout, and the time for which Flink's counts may be outdated.
 constexpr auto kFlinkStallTimeout = StallDetector::kTimeout + 4 * kFlinkMetricsInterval;
+// A run has recovered if it completes a checkpoint this long after a failure. That is the longest
+// delay before a restart, and the minute after which the cluster forgets failures.
+constexpr uint64_t kFlinkRecoveryMillis = 120'000;
+constexpr const char* kJobIdSetting = "$internal.pipeline.job-id";
 // The minimum checkpoint interval, since Flink's checkpoints cost more than ours.
 constexpr uint64_t kCheckpointIntervalMillisMin = 1'000;
 
@@ -96,6 +101,16 @@ bool is_transient(const Status& status) {
   return !status.ok() && info_of(status.code()).retry != RetrySafety::kNo;
 }
 
+// The outcome must be known before the number is used for another record.
+Status send_until_known(Client& client, const verbs::CommitCheckpoint& commit) {
+  Status status = send_request(client, commit).wait().status();
+  while (is_transient(status)) {
+    std::this_thread::sleep_for(kStatusPollInterval);
+    status = send_request(client, commit).wait().status();
+  }
+  return status;
+}
+
 std::string too_few_slots_error(uint64_t parallelism) {
   return "too few free task slots: the job needs " + std::to_string(parallelism) +
          ". Add task managers, cancel other jobs, or use 'quorate stream rescale'";
@@ -127,6 +142,13 @@ class FlinkAttempt {
            run_.key.submitted_at_ms == assignment_.submitted_at_ms &&
            run_.key.parallelism == assignment_.parallelism;
   }
+  [[nodiscard]] FlinkRunKey next_key() const {
+    return {assignment_.submitted_at_ms, checkpoint_number_, assignment_.parallelism};
+  }
+  [[nodiscard]] std::string name_of(const FlinkRunKey& key) const {
+    return run_name_prefix_ + std::to_string(key.submitted_at_ms) + "." +
+           std::to_string(key.checkpoint) + "." + std::to_string(key.parallelism);
+  }
   [[nodiscard]] std::optional<FlinkRunKey> key_of(const FlinkJobStatus& job) const;
   // Returns the last error, or the reason why the run makes no progress. It is usually empty.
   [[nodiscard]] std::string status_message() const;
@@ -141,9 +163,13 @@ class FlinkAttempt {
   [[nodiscard]] Result<std::string> submit_once(const std::vector<std::string>& statements,
                                                 flink::FlinkClient::Settings settings);
   [[nodiscard]] Status stop_run();
+  [[nodiscard]] Status stop_cancelled_job();
+  [[nodiscard]] Status prevent_next_run();
   [[nodiscard]] Status monitor_run();
   [[nodiscard]] Status poll();
   [[nodiscard]] Status read_progress();
+  [[nodiscard]] Status read_failures();
+  [[nodiscard]] std::string stall_cause() const;
   void report_stall();
   [[nodiscard]] Status record_lost_run();
   [[nodiscard]] Status commit_run_record();
@@ -160,9 +186,14 @@ class FlinkAttempt {
   FlinkJobStatus job_status_;
   flink::FlinkCheckpoint checkpoint_;
   flink::FlinkMetrics metrics_;
-  std::string error_;
+  flink::FlinkError last_error_;
+  std::string error_;  // the cause of last_error_, until the next checkpoint
+  uint64_t failures_ = 0;
+  bool has_lost_input_ = false;      // that is the cause, so no restart can succeed
+  bool has_new_checkpoint_ = false;  // Flink has completed one that is not recorded yet
   std::chrono::steady_clock::time_point metrics_due_ = {};
   std::chrono::steady_clock::time_point progress_at_ = std::chrono::steady_clock::now();
+  std::chrono::steady_clock::time_point watermark_at_ = progress_at_;  // when it last changed
   std::string reported_stall_;
   bool is_refused_ = false;
 };
@@ -171,8 +202,12 @@ Status FlinkAttempt::run() {
   if (checkpoint_number_ != 0 && !verb::read_value(assignment_.checkpoint_bytes, run_)) {
     return Status(Code::kCorrupted, "the checkpoint is not that of a job in Flink");
   }
-  Status status = ensure_current_run();
+  const Result<bool> is_stopping = is_job_stopping(client_, assignment_);
+  Status status = is_stopping.status();
   if (status.ok()) {
+    status = *is_stopping ? stop_cancelled_job() : ensure_current_run();
+  }
+  if (status.ok() && !*is_stopping) {
     status = monitor_run();
   }
   if (is_stop_requested() || status.code() == Code::kLeaseLost) {
@@ -196,7 +231,7 @@ Status FlinkAttempt::ensure_current_run() {
     }
     return checked.with_message(
         checked.message() +
-        "\nThe previous script may still run in Flink. Resume the job to monitor or cancel it");
+        "\nThe previous script may still run in Flink. Resume the job, or cancel it");
   }
   RETURN_IF_ERROR(stop_run());
   // A run may end by itself just before a rescale. Another run would read all input again.
@@ -204,7 +239,7 @@ Status FlinkAttempt::ensure_current_run() {
       run_.key.submitted_at_ms == assignment_.submitted_at_ms) {
     return Status::success();
   }
-  return start_run({assignment_.submitted_at_ms, checkpoint_number_, assignment_.parallelism});
+  return start_run(next_key());
 }
 
 std::optional<FlinkRunKey> FlinkAttempt::key_of(const FlinkJobStatus& job) const {
@@ -304,7 +339,10 @@ Status FlinkAttempt::start_run(const FlinkRunKey& key, std::string id) {
   job_status_ = {id, "", "CREATED"};
   checkpoint_ = {};
   metrics_ = {};
+  last_error_ = {};
   error_.clear();
+  failures_ = 0;
+  progress_at_ = watermark_at_ = std::chrono::steady_clock::now();
   const Status published = guard.publish();
   if (published.code() == Code::kPreconditionFailed) {  // another job has started at the same time
     RETURN_IF_ERROR(flink_->cancel(id));
@@ -341,8 +379,7 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
   RETURN_IF_ERROR(details);
   const std::string backoff_prefix = "restart-strategy.exponential-delay.";
   flink::FlinkClient::Settings settings = {
-      {"pipeline.name", run_name_prefix_ + to_string(key.submitted_at_ms) + "." +
-                            to_string(key.checkpoint) + "." + to_string(key.parallelism)},
+      {"pipeline.name", name_of(key)},
       {"parallelism.default", to_string(key.parallelism)},
       {"pipeline.max-parallelism", to_string(limits::kStreamParallelismMax)},
       {"execution.checkpointing.interval",
@@ -389,7 +426,7 @@ std::string FlinkAttempt::lost_state_hint() const {
 Result<std::string> FlinkAttempt::submit_once(const std::vector<std::string>& statements,
                                               flink::FlinkClient::Settings settings) {
   const std::string id = flink_job_id(settings.at("pipeline.name"));
-  settings["$internal.pipeline.job-id"] = id;
+  settings[kJobIdSetting] = id;
   auto submitted = flink_->submit(statements, settings);
   if (submitted.ok()) {
     return submitted;
@@ -415,10 +452,38 @@ Status FlinkAttempt::stop_run() {
   return Status::success();
 }
 
+// An error ends the attempt, so that the job's status shows it. The cluster then tries again.
+Status FlinkAttempt::stop_cancelled_job() {
+  if (!is_run_current() && assignment_.attempt > 1) {
+    RETURN_IF_ERROR(prevent_next_run());
+  }
+  RETURN_IF_ERROR(adopt_unrecorded_run());
+  return stop_run();
+}
+
+// The gateway may still be planning a run for a worker that has died. An empty job takes the id of
+// that run, so that Flink refuses it. If Flink refuses the empty job instead, the run exists.
+Status FlinkAttempt::prevent_next_run() {
+  RETURN_IF_ERROR(connect_to_flink());
+  const auto id =
+      flink_->submit({"CREATE TEMPORARY TABLE nothing (n INT) WITH ('connector' = 'blackhole')",
+                      "INSERT INTO nothing VALUES (0)"},
+                     {{"pipeline.name", "instead of " + name_of(next_key())},
+                      {kJobIdSetting, flink_job_id(name_of(next_key()))}});
+  if (id.ok()) {
+    (void)flink_->cancel(*id);  // it may wait for a slot, or have finished
+  }
+  return is_transient(id.status()) ? id.status() : Status::success();
+}
+
 // Polls the run until it has ended or this process is told to stop. An outage of Flink's APIs is
 // not an error, because the cluster would then give up on a job that may still be running.
 Status FlinkAttempt::monitor_run() {
   for (; !is_stop_requested(); std::this_thread::sleep_for(kStatusPollInterval)) {
+    if (const auto is_stopping = is_job_stopping(client_, assignment_);
+        is_stopping.ok() && *is_stopping) {
+      return stop_cancelled_job();
+    }
     const Status polled = poll();
     report_stall();
     if (is_transient(polled)) {
@@ -431,6 +496,9 @@ Status FlinkAttempt::monitor_run() {
     if (run_.was_stopped) {
       return Status(Code::kUnavailable,
                     "Flink has stopped or forgotten the job, which will be resumed");
+    }
+    if (has_lost_input_) {
+      return Status(Code::kNotFound, error_);
     }
     if (job_status_.state != "FINISHED") {
       return Status(Code::kInvalidArgument,
@@ -460,16 +528,21 @@ Status FlinkAttempt::poll() {
       RETURN_IF_ERROR(flink_->cancel(other.id));
     }
   }
-  const auto previous_progress = std::pair(checkpoint_.number, status_message());
+  const auto progress = [this] {
+    return std::tuple(checkpoint_.number, failures_, status_message());
+  };
+  const auto previous_progress = progress();
   const uint64_t previous_rows = metrics_.rows;
   job_status_ = *job;
   RETURN_IF_ERROR(read_progress());
-  if (job_status_.state != "RUNNING" || job_status_.waits_for_slots ||
-      metrics_.rows != previous_rows ||
-      (metrics_.lag == 0 && checkpoint_.number != previous_progress.first)) {
+  const bool has_checkpointed = checkpoint_.number != std::get<0>(previous_progress);
+  // A run that keeps failing reads the same rows again and again.
+  if (error_.empty() &&
+      (metrics_.rows != previous_rows || (metrics_.lag == 0 && has_checkpointed))) {
     progress_at_ = std::chrono::steady_clock::now();
   }
   if (checkpoint_.number != 0) {
+    has_new_checkpoint_ |= run_.state_path != checkpoint_.path;
     run_.state_path = checkpoint_.path;
     run_.has_checkpoint = true;
     run_.is_edited = false;
@@ -481,7 +554,7 @@ Status FlinkAttempt::poll() {
     run_.state_path = run_.table_versions = "";
     run_.was_stopped = false;
   }
-  if (!run_.has_ended && previous_progress == std::pair(checkpoint_.number, status_message())) {
+  if (!run_.has_ended && previous_progress == progress()) {
     return Status::success();
   }
   return commit_run_record();
@@ -493,17 +566,8 @@ Status FlinkAttempt::read_progress() {
   }
   const auto checkpoint = flink_->last_checkpoint(run_.id);
   RETURN_IF_ERROR(checkpoint);
-  const auto error = flink_->last_error(run_.id);
-  RETURN_IF_ERROR(error);
   checkpoint_ = *checkpoint;
-  const bool has_recovered =
-      job_status_.state == "FINISHED" ||
-      (job_status_.state != "FAILED" && checkpoint_.begun_at_ms > error->at_ms);
-  error_ = has_recovered ? "" : error->root_cause;
-  // A standalone Flink lets jobs wait for slots only in its first minutes. Later, they fail.
-  if (error_.find("NoResourceAvailableException") != error_.npos) {
-    error_ = too_few_slots_error(run_.key.parallelism);
-  }
+  RETURN_IF_ERROR(read_failures());
   const auto now = std::chrono::steady_clock::now();
   if (job_status_.state == "FINISHED") {
     const auto metrics = flink_->metrics(run_.id);
@@ -514,21 +578,73 @@ Status FlinkAttempt::read_progress() {
   } else if (job_status_.state == "RUNNING" && now >= metrics_due_) {
     metrics_due_ = now + kFlinkMetricsInterval;
     if (const auto metrics = flink_->metrics(run_.id); metrics.ok()) {
+      if (metrics->watermark_ms != metrics_.watermark_ms || metrics->rows == 0) {
+        watermark_at_ = now;
+      }
       metrics_ = *metrics;
     }
   }
   return Status::success();
 }
 
-// A step that hangs may have received all input already. It then shows as a missing checkpoint. A
-// failed report is repeated, as in the engine.
-void FlinkAttempt::report_stall() {
-  const auto interval = std::chrono::milliseconds(metrics_.lag > 0 ? 0 : assignment_.interval_ms);
-  std::string stall;
-  if (std::chrono::steady_clock::now() > progress_at_ + kFlinkStallTimeout + interval) {
-    stall = metrics_.lag > 0 ? "Flink, which does not read the unread rows"
-                             : "Flink, which neither reads rows nor completes a checkpoint";
+Status FlinkAttempt::read_failures() {
+  const auto error = flink_->last_error(run_.id);
+  RETURN_IF_ERROR(error);
+  // The cluster counts the failure that ends the attempt.
+  if (error->at_ms != last_error_.at_ms && !job_status_.has_ended()) {
+    const auto failures = flink_->consecutive_failures(run_.id, kFlinkRecoveryMillis);
+    RETURN_IF_ERROR(failures);
+    failures_ = *failures;
   }
+  last_error_ = *error;
+  if (checkpoint_.begun_at_ms > error->at_ms + kFlinkRecoveryMillis) {
+    failures_ = 0;
+  }
+  has_lost_input_ = error->root_cause.find("OffsetOutOfRangeException") != std::string::npos;
+  const bool has_recovered =
+      job_status_.state == "FINISHED" ||
+      (job_status_.state != "FAILED" && checkpoint_.begun_at_ms > error->at_ms);
+  error_ = has_recovered ? "" : error->root_cause;
+  // A standalone Flink lets jobs wait for slots only in its first minutes. Later, they fail.
+  if (error_.find("NoResourceAvailableException") != error_.npos) {
+    error_ = too_few_slots_error(run_.key.parallelism);
+  }
+  if (!has_lost_input_) {
+    return Status::success();
+  }
+  error_ =
+      "the broker has deleted messages that were not read yet, or their topic was created again: " +
+      error->root_cause;
+  return job_status_.has_ended() ? Status::success() : flink_->cancel(run_.id);
+}
+
+// A step that hangs may have received all input already. It then shows as a missing checkpoint.
+std::string FlinkAttempt::stall_cause() const {
+  const auto now = std::chrono::steady_clock::now();
+  const auto interval = std::chrono::milliseconds(metrics_.lag > 0 ? 0 : assignment_.interval_ms);
+  if (now > progress_at_ + kFlinkStallTimeout + interval) {
+    if (job_status_.waits_for_slots) {
+      return "task slots in Flink";
+    }
+    if (!error_.empty()) {
+      return "Flink, which restarts the job";
+    }
+    return metrics_.lag > 0 ? "Flink, which does not read the unread rows"
+                            : "Flink, which neither reads rows nor completes a checkpoint";
+  }
+  if (now < watermark_at_ + kFlinkStallTimeout) {
+    return "";
+  }
+  if (!metrics_.slow_partition.empty()) {
+    return truncated("the partition " + metrics_.slow_partition) +
+           ", whose source needs the option 'idle'";
+  }
+  return metrics_.lacks_watermark ? "the first watermark in Flink" : "";
+}
+
+// A failed report is repeated, as in the engine.
+void FlinkAttempt::report_stall() {
+  const std::string stall = stall_cause();
   const verbs::ReportHealth report = {.worker = assignment_.worker.name,
                                       .pool = assignment_.worker.pool,
                                       .job = assignment_.job,
@@ -561,7 +677,8 @@ std::string FlinkAttempt::status_message() const {
   }
   if (metrics_.lacks_watermark && metrics_.rows > 0 && !job_status_.has_ended()) {
     return "event time has not started in Flink: it waits for a row from every partition, and for "
-           "a partition in every subtask. Lower --parallel, or give the source the option 'idle'";
+           "a partition in every subtask. Lower --parallel, or give the source the option 'idle'. "
+           "Events that are ahead of the clock count only within the option 'ahead'";
   }
   return "";
 }
@@ -571,7 +688,7 @@ Status FlinkAttempt::commit_run_record() {
   const std::string url = flink_->web_ui_url(job_status_);
   const std::string error = status_message();
   const auto elapsed = Duration::millis(static_cast<int64_t>(checkpoint_.duration_ms));
-  const verbs::CommitCheckpoint commit = {
+  verbs::CommitCheckpoint commit = {
       .worker = assignment_.worker.name,
       .pool = assignment_.worker.pool,
       .job = assignment_.job,
@@ -580,26 +697,30 @@ Status FlinkAttempt::commit_run_record() {
       .state = state,
       .bytes = checkpoint_.bytes,
       .rows = metrics_.rows,
+      .event_time = metrics_.watermark_ms * 1'000,
       .load = {.lag = metrics_.lag,
                .checkpoint_time = elapsed,
                .late_rows = metrics_.late_rows,
                .skipped_lines = metrics_.skipped_lines},
       .url = std::string_view(url).substr(0, limits::kStreamLocationBytesMax),
       .rows_per_second = metrics_.rows_per_second,
-      .last_error = std::string_view(error).substr(0, limits::kStreamErrorBytesMax)};
-  // The outcome must be known before the number is used for another record.
-  Status status = send_request(client_, commit).wait().status();
-  while (is_transient(status)) {
-    std::this_thread::sleep_for(kStatusPollInterval);
-    status = send_request(client_, commit).wait().status();
+      .last_error = std::string_view(error).substr(0, limits::kStreamErrorBytesMax),
+      .failures = failures_,
+      .is_status_only = !has_new_checkpoint_};
+  Status status = send_until_known(client_, commit);
+  if (may_lack_format_level(status)) {
+    commit.failures = 0;
+    commit.is_status_only = false;
+    status = send_until_known(client_, commit);
   }
   RETURN_IF_ERROR(status);
+  has_new_checkpoint_ = false;
   ++checkpoint_number_;
   return Status::success();
 }
 
-// Stops the run if the user has cancelled or removed the job, or started it over. If the job was
-// rescaled or edited, or has moved to another worker, the next attempt takes the run over.
+// Stops the run if the job has ended without the state kStopping: by force, or before its format
+// level. If the job was rescaled, edited or moved, the next attempt takes the run over.
 Status FlinkAttempt::handle_unassignment() {
   const auto job =
       send_request(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();

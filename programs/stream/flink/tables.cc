@@ -27,8 +27,10 @@ using kernel::FlinkValue;
 using Properties = std::map<std::string, std::string>;
 
 // Raise it, here and in flink/java/Format.java, when a job needs a change in that folder.
-constexpr const char* kLibraryVersion = "2";
-constexpr kernel::Time kDefaultFutureSkewMaxMicros = kernel::Time{86'400} * 1'000'000;
+constexpr const char* kLibraryVersion = "3";
+// The default of the option `ahead`. Unlike in the engine, one event suffices to advance the
+// watermark that far, and all correct events are late until the clock has caught up.
+constexpr kernel::Time kDefaultFutureSkewMaxMicros = 5'000'000;
 
 // Returns the value of sasl.jaas.config for Kafka's Java client. Flink's connector shades that
 // client, so the name of the login module has Flink's prefix.
@@ -214,7 +216,11 @@ class SourceTranslator {
         is_debezium_(option(table_, "format") == "debezium"),
         options_(std::move(options)),
         bridge_{.name = table_.name + "$messages", .options = {{"state", state_name_}}},
-        from_(flink_identifier(bridge_.name)) {}
+        from_(flink_identifier(bridge_.name)) {
+    if (is_in_kafka(table_)) {
+      bridge_.options["topic"] = kafka::topic_of(table_);
+    }
+  }
 
   Status translate(const kernel::FlinkQuery& combined_query, FlinkStatements& statements) {
     RETURN_IF_ERROR(add_fields());
@@ -426,9 +432,6 @@ class SourceTranslator {
     }
     if (table_.follows_clock && is_unbounded(table_)) {
       bridge_.options["follow-clock"] = "true";
-      std::ranges::copy_if(
-          options_, std::inserter(bridge_.options, bridge_.options.end()),
-          [](const auto& entry) { return entry.first.starts_with("properties."); });
     }
     RETURN_IF_ERROR(add_rowtime());
     const std::string time = flink_identifier(kernel::kFlinkRowtime);

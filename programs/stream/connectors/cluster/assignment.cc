@@ -62,19 +62,22 @@ Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::
 
 // Checks that the job is still assigned to this worker, by sending the worker's heartbeat. The
 // response lists the worker's jobs.
-Status check_assignment(Client& client, const Assignment& assignment) {
+Result<bool> is_job_stopping(Client& client, const Assignment& assignment) {
   const auto response =
       send_request(client, verbs::Heartbeat{assignment.worker.name, assignment.worker.pool}).wait();
   if (!response.ok() && response.status().code() != Code::kNotFound) {
     return response.status();
   }
-  const bool is_still_assigned =
-      response.ok() && std::ranges::count(response->jobs, Token(assignment.token),
-                                          &verbs::HeartbeatResult::Job::token) > 0;
-  if (!is_still_assigned) {
-    return Status(Code::kLeaseLost, "the job has ended or was moved to another worker");
+  for (size_t i = 0; response.ok() && i < response->jobs.size(); ++i) {
+    if (response->jobs[i].token == Token(assignment.token)) {
+      return response->jobs[i].is_stopping;
+    }
   }
-  return Status::success();
+  return Status(Code::kLeaseLost, "the job has ended or was moved to another worker");
+}
+
+Status check_assignment(Client& client, const Assignment& assignment) {
+  return is_job_stopping(client, assignment).status();
 }
 
 Fence fence_of(const Assignment& assignment) {

@@ -600,12 +600,26 @@ class KafkaSource final : public Source {
         return Status::success();
       case RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET:
       case RD_KAFKA_RESP_ERR_OFFSET_OUT_OF_RANGE:
-        return {Code::kNotFound, "table " + table_.name + ": the broker has deleted messages of " +
-                                     topic_of(table_) + "[" + std::to_string(message.partition) +
-                                     "] that were not read yet, from offset " +
-                                     std::to_string(partition.next_offset) + " on"};
+        return out_of_range_error(message.partition, partition.next_offset);
       default: return kafka_error(table_, message.err, rd_kafka_message_errstr(&message));
     }
+  }
+
+  // This librdkafka does not report the id of a topic, so only the offsets show that it is new.
+  Status out_of_range_error(int32_t id, int64_t offset) const {
+    const auto ends = query_offsets(make_offset_list(topic_of(table_), {{id, RD_KAFKA_OFFSET_END}}),
+                                    kTimeoutMillis);
+    RETURN_IF_ERROR(ends);
+    const std::string name = topic_of(table_) + "[" + std::to_string(id) + "]";
+    if (offset > ends->at(id)) {
+      return {Code::kNotFound, "table " + table_.name + ": the job has read " + name +
+                                   " up to offset " + std::to_string(offset) + ", but it ends at " +
+                                   std::to_string(ends->at(id)) +
+                                   ". The topic was created again, or has lost messages"};
+    }
+    return {Code::kNotFound, "table " + table_.name + ": the broker has deleted messages of " +
+                                 name + " that were not read yet, from offset " +
+                                 std::to_string(offset) + " on"};
   }
 
   kernel::Engine& engine_;

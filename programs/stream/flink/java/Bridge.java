@@ -143,13 +143,12 @@ public final class Bridge implements DynamicTableSinkFactory, DynamicTableSource
       }
       DataStream<RowData> rows = input;
       long lag = Long.parseLong(options.getOrDefault("lag", "0"));
+      Map<String, String> settings = TopicGuardOperator.forbidOffsetReset(input);
+      if (settings != null) {
+        rows = rows.transform("TopicGuard: " + state, rows.getType(),
+            new TopicGuardOperator(settings, options.get("topic")));
+      }
       if (options.containsKey("follow-clock")) {
-        Map<String, String> settings = new HashMap<>();
-        options.forEach((name, value) -> {
-          if (name.startsWith("properties.")) {
-            settings.put(name.substring("properties.".length()), value);
-          }
-        });
         rows = rows.transform("FollowClock", rows.getType(),
             new FollowClockOperator(settings, lag));
       }

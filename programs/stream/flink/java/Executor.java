@@ -31,6 +31,7 @@ import org.apache.flink.streaming.api.operators.async.AsyncWaitOperatorFactory;
  *   <li>The inserts of a statement set are translated in order, on one thread (Bridge).
  *   <li>A source or sink has the name of its table, and equal scripts give equal graphs.
  *   <li>A timer service can be advanced in steps, and by any unit of time (KeyedOperator).
+ *   <li>A Kafka source passes its private properties to its consumers (TopicGuardOperator).
  *   <li>The private fields that field() reads exist.
  * </ul>
  */

@@ -23,7 +23,9 @@ import org.apache.flink.table.types.DataType;
 /** The format "quorate", which reads and writes messages by the rules of the built-in engine. */
 public final class Format implements DeserializationFormatFactory, SerializationFormatFactory {
   /** The same number as kLibraryVersion in flink/tables.cc. */
-  private static final int LIBRARY_VERSION = 2;
+  private static final int LIBRARY_VERSION = 3;
+  /** That of the previous release, whose workers may still submit jobs during an upgrade. */
+  private static final int LIBRARY_VERSION_MIN = 2;
 
   private static final ConfigOption<Integer> VERSION =
       ConfigOptions.key("version").intType().noDefaultValue();
@@ -99,7 +101,7 @@ public final class Format implements DeserializationFormatFactory, Serialization
   }
 
   private static void checkVersion(ReadableConfig options) {
-    if (options.get(VERSION) != LIBRARY_VERSION) {
+    if (options.get(VERSION) < LIBRARY_VERSION_MIN || options.get(VERSION) > LIBRARY_VERSION) {
       throw new ValidationException("quorate-flink.jar belongs to another release of Quorate than "
           + "the stream worker. Build it from the worker's release, and restart Flink");
     }

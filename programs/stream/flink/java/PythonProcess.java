@@ -100,7 +100,7 @@ final class PythonProcess {
     }
     if (response.get() != 0) {
       close();
-      throw new Failure(label + " has failed:\n" + StandardCharsets.UTF_8.decode(response));
+      throw Failure.permanent(label + " has failed:\n" + StandardCharsets.UTF_8.decode(response));
     }
     int failures = response.getInt();
     byte[] traceback = Message.take(response, response.getInt());
