@@ -10,7 +10,7 @@ With NODES, the job is submitted to that cluster, which needs a
 `quorate stream worker --python python3`. Otherwise it runs on this machine, with checkpoints in the
 folder NAME. The jobs deliver at least once, because the platform's Kafka client would pass the
 markers of transactions on as messages. With a RUNNER such as flink=http://127.0.0.1:8083, the job
-runs in Apache Flink.
+runs in Apache Flink. kafka_samples.py sends input to a job, and shows its output.
 """
 import datetime
 import sys

@@ -4,6 +4,7 @@
 #   docker compose -f deploy/compose/compose.yaml up           # or podman, in both commands
 #   redis-cli -p 7001 set greeting hello                       # the console is at 127.0.0.1:8001
 # With "--profile monitoring" before "up", Prometheus is at 127.0.0.1:9090, Grafana at 127.0.0.1:3000.
+# With "--profile kafka", a broker is at kafka:19092 for the services, and at 127.0.0.1:9092 for you.
 #
 # Access control is off: anyone who can reach a port has all rights, and can run commands in the
 # workers. So the ports are published only on 127.0.0.1. For other clients, use the Helm chart or
@@ -60,10 +61,29 @@ services:
   stream-worker:
     <<: *quorate
     init: true
-    command: [stream, worker, --cluster, "db1:7001,db2:7001,db3:7001", --slots, "2",
+    command: [stream, worker, --cluster, "db1:7001,db2:7001,db3:7001", --slots, "5",
               --python, /usr/bin/python3, --checkpoints, /data/checkpoints]
     volumes: ["checkpoints:/data"]
     depends_on: [db1, db2, db3]
+
+  kafka:
+    image: apache/kafka:4.1.0
+    profiles: [kafka]
+    ports: ["127.0.0.1:9092:9092"]
+    volumes: ["kafka:/var/lib/kafka/data"]
+    environment:
+      KAFKA_NODE_ID: "1"
+      KAFKA_PROCESS_ROLES: broker,controller
+      KAFKA_CONTROLLER_QUORUM_VOTERS: 1@localhost:9093
+      KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+      KAFKA_INTER_BROKER_LISTENER_NAME: SERVICES
+      KAFKA_LISTENERS: SERVICES://:19092,HOST://:9092,CONTROLLER://localhost:9093
+      KAFKA_ADVERTISED_LISTENERS: SERVICES://kafka:19092,HOST://127.0.0.1:9092
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: SERVICES:PLAINTEXT,HOST:PLAINTEXT,CONTROLLER:PLAINTEXT
+      KAFKA_LOG_DIRS: /var/lib/kafka/data
+      KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: "1"
+      KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: "1"
+      KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: "1"
 
   prometheus:
     image: prom/prometheus:v2.42.0
@@ -88,3 +108,4 @@ volumes:
   db2:
   db3:
   checkpoints:
+  kafka:

@@ -136,7 +136,7 @@ def test_compose_configures_three_nodes(number, tmp_path):
 def test_compose_publishes_ports_only_on_loopback_and_mounts_files_that_exist():
     services = compose().values()
     ports = [port for service in services for port in service.get("ports", [])]
-    assert len(ports) == 4 and all(port.startswith("127.0.0.1:") for port in ports)
+    assert len(ports) == 5 and all(port.startswith("127.0.0.1:") for port in ports)
     for volume in (volume for service in services for volume in service.get("volumes", [])):
         assert volume[0] != "." or (DEPLOY / "compose" / volume.split(":")[0]).exists(), volume
 

@@ -21,8 +21,10 @@ import pytest
 import redis
 import yaml
 
+import kafka_server
 from cluster import BINARY
 from containers import Podman, eventually, require, run
+from guide import check_kafka_examples
 from network import Network, inside
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -342,29 +344,14 @@ def dashboard_queries():
             for panel in json.loads(path.read_text())["panels"] for target in panel["targets"]]
 
 
-@pytest.mark.soak
-def test_compose_serves_one_address_while_each_node_is_killed(podman, tmp_path):
-    """Debian's HAProxy and Prometheus stand in for their images.
-
-    Grafana is not started, but each query of its dashboards must return a series.
-    """
+@contextlib.contextmanager
+def composed(podman, folder, profile, stand_ins):
+    """Yields the command of Compose. `stand_ins` overrides the services with public images."""
     require("docker-compose")
-    (tmp_path / "debian.yaml").write_text(json.dumps({"services": {
-        "load-balancer": {"image": MACHINE,
-                          "command": ["haproxy", "-f", "/usr/local/etc/haproxy/haproxy.cfg"]},
-        "prometheus": {"image": MACHINE, "command": ["prometheus"]}}}))
+    (folder / "stand-ins.yaml").write_text(json.dumps({"services": stand_ins}))
     socket = f"unix://{podman.folder}/api"
-    compose = ["env", f"DOCKER_HOST={socket}", "docker-compose", "--profile", "monitoring", "-f",
-               ROOT / "deploy/compose/compose.yaml", "-f", tmp_path / "debian.yaml"]
-
-    def shell(script, **options):
-        return run(*compose, "exec", "-T", "task-worker", "sh", "-ec", script, **options)
-
-    def prometheus(query):
-        query = urllib.parse.quote(query.replace("$job", "quorate"))
-        with urllib.request.urlopen(f"http://127.0.0.1:9090/api/v1/query?query={query}") as got:
-            return json.load(got)["data"]["result"][0]["value"][1]
-
+    compose = ["env", f"DOCKER_HOST={socket}", "docker-compose", "--profile", profile, "-f",
+               ROOT / "deploy/compose/compose.yaml", "-f", folder / "stand-ins.yaml"]
     # Podman creates its bridge and firewall rules in this namespace, and not on the host.
     with Network(1) as network, inside(network.namespace(1)), contextlib.ExitStack() as stack:
         # The bridge's MAC address can change when a container joins. Unless the change is
@@ -375,6 +362,29 @@ def test_compose_serves_one_address_while_each_node_is_killed(podman, tmp_path):
         eventually(lambda: run(*compose, "ps"))
         stack.callback(run, *compose, "down", "--timeout", "0", "--volumes")
         stack.callback(podman.print_logs)
+        yield compose
+
+
+@pytest.mark.soak
+def test_compose_serves_one_address_while_each_node_is_killed(podman, tmp_path):
+    """Debian's HAProxy and Prometheus stand in for their images.
+
+    Grafana is not started, but each query of its dashboards must return a series.
+    """
+    stand_ins = {
+        "load-balancer": {"image": MACHINE,
+                          "command": ["haproxy", "-f", "/usr/local/etc/haproxy/haproxy.cfg"]},
+        "prometheus": {"image": MACHINE, "command": ["prometheus"]}}
+
+    def shell(script, **options):
+        return run(*compose, "exec", "-T", "task-worker", "sh", "-ec", script, **options)
+
+    def prometheus(query):
+        query = urllib.parse.quote(query.replace("$job", "quorate"))
+        with urllib.request.urlopen(f"http://127.0.0.1:9090/api/v1/query?query={query}") as got:
+            return json.load(got)["data"]["result"][0]["value"][1]
+
+    with composed(podman, tmp_path, "monitoring", stand_ins) as compose:
         run(*compose, "up", "--detach", "db1", "db2", "db3", "load-balancer", "task-worker",
             "stream-worker", "prometheus")
         client = redis.Redis("127.0.0.1", 7001, socket_timeout=10)
@@ -393,6 +403,33 @@ print(quorate.Client(["load-balancer:8001"]).get("greeting").text)'""") == "hell
             eventually(lambda: prometheus("sum(up)"), "2")
             run(*compose, "start", node)
         eventually(lambda: client.mget("db1", "db2", "db3"), [b"was killed"] * 3)
+
+
+@pytest.mark.soak
+def test_compose_runs_the_kafka_examples(podman, tmp_path):
+    """Our broker stands in for the image, and gets its settings from the variables as that does."""
+    require("java", "mvn")
+    services = yaml.safe_load((ROOT / "deploy/compose/compose.yaml").read_text())["services"]
+    (tmp_path / "server.properties").write_text("".join(
+        f"{name.removeprefix('KAFKA_').lower().replace('_', '.')}={value}\n"
+        for name, value in services["kafka"]["environment"].items()))
+    java = pathlib.Path(shutil.which("java")).resolve()
+    start = f"{java} -cp '{kafka_server.jars()}/*'"
+    mounted = [java.parents[1], *pathlib.Path("/etc").glob("java*"), kafka_server.jars(), tmp_path]
+    stand_in = {"image": MACHINE, "working_dir": str(tmp_path),
+                "volumes": [f"{path}:{path}:ro" for path in mounted],
+                "command": ["sh", "-ec", f"""
+                    {start} kafka.tools.StorageTool format -t {kafka_server.CLUSTER_ID} \\
+                      -c server.properties
+                    exec {start} kafka.Kafka server.properties"""]}
+    with composed(podman, tmp_path, "kafka", {"kafka": stand_in}) as compose:
+        run(*compose, "up", "--detach", "stream-worker", "kafka")
+        eventually(lambda: run(*compose, "exec", "-T", "kafka", "bash", "-c",
+                               ": </dev/tcp/kafka/19092"))
+        check_kafka_examples(lambda script: run(
+            *compose, "run", "-T", "--rm", "-v", f"{ROOT}/examples:/data/examples:ro", "-e",
+            "BROKERS=kafka:19092", "-e", "NODES=db1:8001", "--entrypoint", "sh", "stream-worker",
+            "-ec", script))
 
 
 # ---- Kubernetes ---------------------------------------------------------------------------------

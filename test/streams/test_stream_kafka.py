@@ -1,16 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 """Kafka topics as sources and sinks, with a real broker, checked by a third-party client."""
 import collections
+import contextlib
 import json
+import os
+import subprocess
 import time
 
 import pytest
 
 from cluster import Cluster
 from conftest import LONG
+from guide import check_kafka_examples
 from stream_changes import CHANGING, change_events, table_after, upserts_of
 from stream_cluster import Workers, kill_one, quorate, status, submit
-from stream_engine import NEEDS_ENGINE
+from stream_engine import ENGINE, NEEDS_ENGINE, ROOT
 from stream_kafka import broker, run  # noqa: F401  (fixtures)
 from stream_kills import run_under_kills
 from stream_redis import age_checkpoints
@@ -215,3 +219,40 @@ def test_resuming_from_an_old_checkpoint_writes_no_duplicates_to_kafka(tmp_path,
     assert "if_unconfirmed" in run_job(", topic = 'expired'").stderr
     assert run_job("").returncode == 0
     assert len(broker.read("old")) == 5 and not broker.read("expired")
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("topic, said", [("shortened", "has deleted messages"),
+                                         ("replaced", "was created again")])
+def test_a_job_names_the_reason_why_its_offset_is_gone(tmp_path, broker, topic, said):
+    def send(count):
+        with contextlib.closing(broker.producer()) as producer:
+            for number in range(count):
+                producer.send(topic, b'{"n": %d}' % number).get()
+    broker.create(topic)
+    send(10)
+    with Cluster(tmp_path / "cluster", 1) as cluster, Workers(cluster.start(), tmp_path) as workers:
+        workers.start()
+        submit(cluster, tmp_path, "copy", f"""
+          CREATE TABLE {topic} (n INT) WITH (connector = 'kafka', brokers = '{broker.address}');
+          CREATE MATERIALIZED VIEW copy WITH (connector = 'stream') AS FROM {topic};""")
+        wait_until(lambda: status(cluster, "copy")["rows"] == 10)
+        assert quorate(cluster, "cancel", "copy").returncode == 0
+        if topic == "replaced":
+            broker.create_again(topic)
+        send(5)
+        if topic == "shortened":
+            broker.expire(topic, 12, 1)
+        assert quorate(cluster, "resume", "copy").returncode == 0
+        wait_until(lambda: status(cluster, "copy")["state"] == "failed")
+        assert said in status(cluster, "copy")["error"]
+
+
+@pytest.mark.soak
+def test_the_commands_of_the_guide_run_the_five_examples(tmp_path, broker):
+    with Cluster(tmp_path / "cluster", 1) as cluster, Workers(cluster.start(), tmp_path) as workers:
+        workers.start("--python", "python3", "--slots", "5")
+        variables = {"PATH": f"{ENGINE.parent}:{os.environ['PATH']}", "BROKERS": broker.address,
+                     "PYTHONPATH": "clients/python", "NODES": f"127.0.0.1:{cluster.nodes[1].http}"}
+        check_kafka_examples(lambda script: subprocess.check_output(
+            ["sh", "-ec", script], cwd=ROOT, env={**os.environ, **variables}, text=True))

@@ -43,3 +43,15 @@ def run_commands(cluster, directory, page, first=""):
                                "PATH": f"{directory}:{os.environ['PATH']}"})
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
     return done.stdout
+
+
+def check_kafka_examples(shell):
+    """`shell` runs a script with the variables BROKERS and NODES, and returns its output."""
+    script, = (block for block in blocks("sh", "streams-python") if "kafka_samples" in block)
+    lines = shell(script).splitlines()
+    results = [line.split(" -> ") for line in lines if " -> " in line]
+    assert [topic for topic, _ in results] == [
+        *["output-data"] * 2, "word-count-output", *["sensor-aggregates"] * 3,
+        *["unique-events"] * 2, "click-attribution"], lines
+    for shown in ('"n":6', '"temperature":21.5', "purchase", '"time_to_click_ms":2000'):
+        assert shown in str(results), lines
