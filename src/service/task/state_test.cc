@@ -480,7 +480,7 @@ class TaskScript final : public MachineScript<State> {
 };
 
 TEST(task_state, behaviour_matches_the_transcripts) {
-  state::expect_steps(43'668, [] {
+  state::expect_steps(43'671, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<TaskScript>(); });
   });
 }
