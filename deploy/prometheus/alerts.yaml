@@ -239,14 +239,14 @@ groups:
           summary: "{{ $labels.instance }} is rejecting connections"
           action: "Raise http.connections_max or resp.connections_max, and the limit on file descriptors, or make the clients reuse their connections."
       - alert: QuorateMemoryHigh
-        expr: quorate_state_bytes - quorate_state_evictable_bytes - quorate_state_spillable_bytes > 0.8 * quorate_state_max_bytes
+        expr: quorate_state_bytes - quorate_state_evictable_bytes - (quorate_state_spillable_bytes or 0 * quorate_state_bytes) > 0.8 * quorate_state_max_bytes
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The data on {{ $labels.instance }} that can be neither evicted nor spilled has reached 80 % of the memory limit"
           action: "quorate_service_bytes shows which service has grown. Delete data, or raise the limit; see docs/guide/sizing.md."
       - alert: QuorateMemoryFull
-        expr: quorate_state_bytes - quorate_state_evictable_bytes - quorate_state_spillable_bytes >= 0.875 * quorate_state_max_bytes
+        expr: quorate_state_bytes - quorate_state_evictable_bytes - (quorate_state_spillable_bytes or 0 * quorate_state_bytes) >= 0.875 * quorate_state_max_bytes
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is rejecting pushes onto lists, or all writes that need more memory"
@@ -271,7 +271,7 @@ groups:
           summary: "{{ $labels.instance }} is slowing writers down, because snapshots cannot keep up with the log"
           action: "Look for a slow disk or a busy processor on the nodes of its groups, or write less; see docs/guide/sizing.md."
       - alert: QuorateDiskLow
-        expr: quorate_disk_free_bytes < 1e9 + quorate_state_bytes + quorate_state_spilled_bytes or quorate_disk_free_bytes < 0.1 * quorate_disk_bytes
+        expr: quorate_disk_free_bytes < 1e9 + quorate_state_bytes + (quorate_state_spilled_bytes or 0 * quorate_state_bytes) or quorate_disk_free_bytes < 0.1 * quorate_disk_bytes
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -447,6 +447,9 @@ KeyEntry Call::peek(DbKey db_key, bool with_value) {
   }
   if (key.is_cold) [[unlikely]] {
     yield_after_cold_read();
+    if (with_value && context.store == nullptr) {
+      maybe_yield(key.bytes / 1024);  // the checksum is verified at each lookup
+    }
   }
   maybe_yield(kLookupSteps + db_key.key.size() / 128 + (key.was_decompressed ? key.bytes / 32 : 0));
   return key;

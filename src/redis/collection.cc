@@ -220,6 +220,9 @@ std::optional<std::string_view> CollectionRows::find(std::string_view name) cons
     return decoded_rows->rows()[rank].value;
   }
   call_->maybe_yield(steps_to_seek(tag_.size() + name.size()));
+  if (table().has_spilled()) [[unlikely]] {
+    call_->yield_after_cold_read();  // the previous row may have been cold
+  }
   return table().find(key_of(name));
 }
 

@@ -194,14 +194,16 @@ void SpillStore::remove(const SpillHandle& item) {
   ASSERT(found != blocks_.end());
   Block& block = found->second;
   const bool was_sparse = is_sparse(block);
+  const bool was_mostly_used = block.live_bytes > block.end / 2;
   --block.items;
   block.live_bytes -= item.bytes;
+  const bool is_now_half_empty = was_mostly_used && block.live_bytes <= block.end / 2;
   const bool has_unused_page = update_page_counts(block, item, -1);
   if (block.location == BlockLocation::kFile) {
     account_file_bytes(item.bytes, 0);
   }
-  const bool has_reclaimable_space =
-      block.items == 0 || (is_sparse(block) && (!was_sparse || has_unused_page));
+  const bool has_reclaimable_space = block.items == 0 || is_now_half_empty ||
+                                     (is_sparse(block) && (!was_sparse || has_unused_page));
   if (has_reclaimable_space && is_pinned_) {
     deferred_removals_.push_back(item);
   } else if (has_reclaimable_space) {

@@ -128,6 +128,17 @@ def test_nothing_spills_below_three_quarters_of_the_limit_or_in_a_cache(director
         assert not spill_files(node)
 
 
+def test_a_policy_evicts_values_that_have_already_spilled(directory):
+    with Cluster(directory, 1, SETTINGS) as cluster:
+        node = cluster.start().nodes[1]
+        client = connect(node)
+        set_strings(client, 48 * MIB // JOB_BYTES)
+        wait_until_spilled(node, 32)
+        client.config_set("maxmemory-policy", "allkeys-lru")
+        wait_until(lambda: client.dbsize() * JOB_BYTES <= LIMIT)
+        assert client.dbsize() * JOB_BYTES > LIMIT / 2
+
+
 def test_a_damaged_spill_file_ends_the_node_and_a_restart_repairs_it(directory):
     with Cluster(directory, 1, SETTINGS) as cluster:
         node = cluster.start().nodes[1]
@@ -165,10 +176,11 @@ def test_a_node_answers_while_its_commands_wait_for_a_slow_disk(directory):
         wait_until_spilled(node, 16)
         machines[node].make_cold_reads_take(0.003)
         batches = [[f"key{number}" for number in range(first, first + 512)]
-                   for first in (0, 1_024, 2_048)]
+                   for first in (0, 1_024, 2_048, 3_072)]
+        conditions = [word for key in batches[3] for word in ("IF", key, "VALUE", "!=", "other")]
         script = "for _, key in ipairs(KEYS) do redis.call('get', key) end"
         for command in (["MGET", *batches[0]], ["EVAL", script, 512, *batches[1]],
-                        ["DEL", *batches[2]]):
+                        ["DEL", *batches[2]], ["KV.TXN", *conditions, "THEN", 2, "EXISTS", "key0"]):
             drop_page_cache(node)
             sender = threading.Thread(target=client.execute_command, args=command)
             sender.start()

@@ -251,6 +251,12 @@ Answer RedisExecutor::run_query(const RedisBatch& query, Stamp now) {
   const RedisStore view(*this, query.keyspace, now);
   redis::BatchContext context{
       .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
+  if (!query.accepts_large_reply) {
+    return answer_of(execute_batch(query, context));
+  }
+  // This sender resends a slow read as a write, which can yield. That is cheaper than the repeated
+  // attempts of the read path, so this limit replaces the one of the caller.
+  const Table::BlockingReadLimit read_limit(keys_.table());
   return answer_of(execute_batch(query, context));
 }
 
@@ -337,17 +343,36 @@ uint64_t RedisExecutor::bytes_decompressed_by_compares(const RedisBatch& batch, 
   return bytes;
 }
 
-bool RedisExecutor::conditions_hold(const RedisBatch& batch, Stamp now) const {
+// Returns nothing if the batch is a query that has read too much from the disk.
+std::optional<bool> RedisExecutor::conditions_hold(const RedisBatch& batch,
+                                                   const redis::BatchContext& context) const {
+  const Stamp now = context.now;
   const auto is_unchanged = [&](const RedisBatch::WatchedKey& watched) {
     const Item item =
         keys_.read(keyspace_of(batch.keyspace, watched.db), watched.key, now, false).item;
     return item.modified == watched.modified && item.expiry_micros() == watched.expiry_micros;
   };
-  const auto holds = [&](const Compare& compare) {
-    return kv::compare_holds(keys_, compare, keyspace_of(batch.keyspace, batch.db), now);
-  };
-  return std::all_of(batch.watched.begin(), batch.watched.end(), is_unchanged) &&
-         std::all_of(batch.compares.begin(), batch.compares.end(), holds);
+  if (!std::all_of(batch.watched.begin(), batch.watched.end(), is_unchanged)) {
+    return false;
+  }
+  const KeyspaceId keyspace = keyspace_of(batch.keyspace, batch.db);
+  uint64_t cold_bytes = 0;
+  for (const Compare& compare : batch.compares) {
+    if (!kv::compare_holds(keys_, compare, keyspace, now)) {
+      return false;
+    }
+    if (compare.property != Compare::Property::kValue || !keys_.table().has_spilled()) {
+      continue;
+    }
+    cold_bytes += keys_.read(keyspace, compare.key, now, false).cold_bytes;
+    if (context.yielder != nullptr) {
+      (void)context.yielder->maybe_yield();
+    } else if (context.store == nullptr &&
+               (keys_.table().is_read_limit_reached() || cold_bytes > limits::kKvWorkBytesMax)) {
+      return std::nullopt;
+    }
+  }
+  return true;
 }
 
 // Runs the commands of `batch`. To detect a watched key that was created and deleted again, the
@@ -368,8 +393,12 @@ Result<RedisBatchResult> RedisExecutor::execute_batch(const RedisBatch& batch,
   // `runs_only_on_this_replica` means that no other replica runs these commands, so WATCH may use
   // the history.
   const bool runs_only_on_this_replica = context.store == nullptr || context.effects != nullptr;
+  const std::optional<bool> conditions_held = conditions_hold(batch, context);
+  if (!conditions_held.has_value()) {
+    return RedisBatchResult{.outcome = RedisBatchResult::Outcome::kTooLong, .db = batch.db};
+  }
   RedisBatchResult result{
-      .conditions_met = conditions_hold(batch, context.now) &&
+      .conditions_met = *conditions_held &&
                         !(runs_only_on_this_replica &&
                           may_have_been_created_and_deleted(batch, keys_.sequencer().history()))};
   if (context.store != nullptr) {

@@ -126,7 +126,8 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   void fill_blocked_result(const redis::BlockedResult& blocked, RedisBatchResult& result);
   [[nodiscard]] bool is_entry_budget_spent() const;
   [[nodiscard]] uint64_t bytes_decompressed_by_compares(const RedisBatch& batch, Stamp now) const;
-  [[nodiscard]] bool conditions_hold(const RedisBatch& batch, Stamp now) const;
+  [[nodiscard]] std::optional<bool> conditions_hold(const RedisBatch& batch,
+                                                    const redis::BatchContext& context) const;
   [[nodiscard]] redis::Outcome execute_next(const PrefetchingReader& reader,
                                             redis::BatchContext& context, redis::ReplyWriter& reply,
                                             size_t earlier_reply_count);

@@ -369,10 +369,13 @@ State::MemoryStats State::memory_stats() const {
   for (const auto& [database, flush] : keyspaces_.flushes()) {
     flushed_keys += static_cast<uint64_t>(flush.remaining_usage.keys);
   }
-  return {.used_bytes = records + rows_.memory_bytes() + backed_.memory_bytes() +
+  // Evictable values can be on disk, if they spilled before their keyspace had its policy. They
+  // count as memory, so that eviction removes them. Otherwise they could fill the spill limit.
+  return {.used_bytes = std::max(records, evictable_memory) + rows_.memory_bytes() +
+                        backed_.memory_bytes() +
                         std::min(history().memory_bytes(), limits::kKvHistoryBytesMax) +
                         std::min(pubsub_history().memory_bytes(), limits::kKvHistoryBytesMax),
-          .evictable_bytes = std::min(records, evictable_memory),
+          .evictable_bytes = evictable_memory,
           .evicted_keys = redis_->evicted_keys(),
           .expired_keys = keys_.expired_keys(),
           .flushed_keys = flushed_keys};
