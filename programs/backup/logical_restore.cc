@@ -388,8 +388,11 @@ class LogicalRestorer {
 
   Status select_keyspaces(const meta::State& catalogue);
   Status decide_on_settings();
-  Status create_keyspace(kv::Keyspace& keyspace);
+  Status create_keyspace(const kv::Keyspace& keyspace);
+  Status complete_keyspace(const kv::Keyspace& keyspace, uint64_t partitions);
+  void defer_quota(const kv::Keyspace& keyspace);
   Status delete_temporary_keys(const std::string& database);
+  Status create_indexes();
   Status create_index(const std::string& keyspace, const boost::json::object& index);
   Status copy_setting(const std::string& keyspace, const std::string& name,
                       const std::string& value);
@@ -423,6 +426,9 @@ class LogicalRestorer {
   const Stamp now_;          // the time against which TTLs are judged
   std::vector<kv::Keyspace> keyspaces_;
   bool has_created_keyspace_ = false;
+  // The changes to each keyspace that follow its keys. They are made with one request, so that an
+  // interruption cannot leave a part of them that looks like the operator's choice.
+  std::map<std::string, boost::json::object> keyspace_settings_;
   // The original settings of the queues, which are applied only after all messages are copied.
   // Until then, each queue is paused and has no size limits, so that all messages fit and none is
   // consumed early.
@@ -436,7 +442,7 @@ Status LogicalRestorer::run() {
   const auto& catalogue = meta->service<meta::State>(ServiceId::kMeta);
   RETURN_IF_ERROR(select_keyspaces(catalogue));
   RETURN_IF_ERROR(decide_on_settings());
-  for (kv::Keyspace& keyspace : keyspaces_) {
+  for (const kv::Keyspace& keyspace : keyspaces_) {
     if (writes_settings()) {
       RETURN_IF_ERROR(create_keyspace(keyspace));
     }
@@ -453,10 +459,10 @@ Status LogicalRestorer::run() {
   if (writes_settings()) {
     RETURN_IF_ERROR(apply_deferred_settings());
   }
-  if (options_.keyspace.has_value() || options_.is_dry_run) {
-    return Status::success();
+  if (!options_.keyspace.has_value() && !options_.is_dry_run) {
+    RETURN_IF_ERROR(copy_caches(catalogue));
   }
-  return copy_caches(catalogue);
+  return create_indexes();
 }
 
 // ---- keyspaces ----------------------------------------------------------------------------------
@@ -547,11 +553,8 @@ Status LogicalRestorer::decide_on_settings() {
 }
 
 // Creates the keyspace in the cluster. Its quota is only set by apply_deferred_settings(), after
-// the keys are copied. An existing keyspace keeps its settings, with two exceptions. The default
-// keyspace gets those from the backup. A keyspace without a quota gets the backup's quota, because
-// an interrupted restore may have created it; with --missing, only if nobody has configured it
-// since.
-Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
+// the keys are copied. The default keyspace gets the settings from the backup.
+Status LogicalRestorer::create_keyspace(const kv::Keyspace& keyspace) {
   boost::json::object settings = {{"compress_above", keyspace.settings.compress_above}};
   if (keyspace.settings.is_volatile) {
     settings["volatile"] = true;
@@ -563,6 +566,7 @@ Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
     return Status::success();
   }
   if (keyspace.catalog_id == 0) {
+    defer_quota(keyspace);
     const bool has_default_compression =
         keyspace.settings.compress_above == limits::kKvCompressThresholdDefault;
     if (has_default_compression && !keyspace.settings.has_local_reads) {
@@ -571,25 +575,61 @@ Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
     return update_keyspace(keyspace.name, settings);
   }
   settings["name"] = keyspace.name;
-  settings["partitions"] = std::min<uint64_t>(keyspace.partitions.size(), options_.target_groups);
+  const auto partitions = std::min<uint64_t>(keyspace.partitions.size(), options_.target_groups);
+  settings["partitions"] = partitions;
   const Status status = post(context_, "/v1/keyspaces", settings).status();
   has_created_keyspace_ = status.ok();
-  if (status.code() != Code::kAlreadyExists) {
-    return status;
+  if (status.code() == Code::kAlreadyExists) {
+    return complete_keyspace(keyspace, partitions);
   }
+  defer_quota(keyspace);
+  return status;
+}
+
+void LogicalRestorer::defer_quota(const kv::Keyspace& keyspace) {
+  if (keyspace.settings.keys_max != 0 || keyspace.settings.bytes_max != 0) {
+    keyspace_settings_[keyspace.name] = {{"keys_max", keyspace.settings.keys_max},
+                                         {"bytes_max", keyspace.settings.bytes_max}};
+  }
+}
+
+// An existing keyspace keeps its settings. If it has no quota, it gets that of the backup, because
+// an interrupted restore may have created it. With --missing, it gets all the settings that it
+// lacks, but only if nobody has configured it since its creation.
+Status LogicalRestorer::complete_keyspace(const kv::Keyspace& keyspace, uint64_t partitions) {
   const Result<client::HttpResponse> response =
       context_.call({.target = "/v1/keyspaces/" + percent_encode(keyspace.name)});
   RETURN_IF_ERROR(response);
   const boost::json::object existing = response_object(response);
+  const kv::KeyspaceSettings& wanted = keyspace.settings;
+  const bool is_unconfigured = get_number(existing, "revision") == 1;
   const std::pair quota(get_number(existing, "keys_max"), get_number(existing, "bytes_max"));
-  if (quota.first + quota.second == 0 &&
-      (!options_.is_only_missing || get_number(existing, "revision") == 1)) {
-    return Status::success();
-  }
-  if (quota != std::pair(keyspace.settings.keys_max, keyspace.settings.bytes_max)) {
+  if (quota.first + quota.second == 0 && (!options_.is_only_missing || is_unconfigured)) {
+    defer_quota(keyspace);
+  } else if (quota != std::pair(wanted.keys_max, wanted.bytes_max)) {
     warn_of_kept(keyspace.name, "quota");
   }
-  keyspace.settings.keys_max = keyspace.settings.bytes_max = 0;
+  if (get_flag(existing, "volatile") && !wanted.is_volatile) {
+    restored_.warnings.insert(keyspace.name +
+                              " is volatile now, so a failover loses the restored keys");
+  }
+  if (!options_.is_only_missing) {
+    return Status::success();
+  }
+  const auto complete = [&]<class T>(const char* name, T current, T value) {
+    if (current != value && current == T() && is_unconfigured) {
+      keyspace_settings_[keyspace.name][name] = value;
+    } else if (current != value) {
+      warn_of_kept(keyspace.name, name);
+    }
+  };
+  complete("compress_above", get_number(existing, "compress_above"), wanted.compress_above);
+  if (!get_flag(existing, "volatile")) {
+    complete("local_reads", get_flag(existing, "local_reads"), wanted.has_local_reads);
+  }
+  if (get_number(existing, "partitions") != partitions) {
+    warn_of_kept(keyspace.name, "number of partitions");
+  }
   return Status::success();
 }
 
@@ -603,20 +643,27 @@ Status LogicalRestorer::update_keyspace(const std::string& name,
 }
 
 Status LogicalRestorer::apply_deferred_settings() {
-  for (const kv::Keyspace& keyspace : keyspaces_) {
-    const kv::KeyspaceSettings& settings = keyspace.settings;
-    if (settings.keys_max != 0 || settings.bytes_max != 0) {
-      RETURN_IF_ERROR(update_keyspace(
-          keyspace.name, {{"keys_max", settings.keys_max}, {"bytes_max", settings.bytes_max}}));
-    }
-  }
-  for (const auto& [keyspace, body] : indexes_) {
-    RETURN_IF_ERROR(create_index(keyspace, parse_object(body)));
+  for (const auto& [name, settings] : keyspace_settings_) {
+    RETURN_IF_ERROR(update_keyspace(name, settings));
   }
   for (const auto& [name, settings] : queue_settings_) {
     RETURN_IF_ERROR(call_verb(context_, queue::make_configure_command(name, settings)));
   }
   return Status::success();
+}
+
+// This is the last step, and tries every index, so that one failure leaves nothing else undone.
+Status LogicalRestorer::create_indexes() {
+  Status failure;
+  for (const auto& [keyspace, body] : indexes_) {
+    const Status status = create_index(keyspace, parse_object(body));
+    if (failure.ok()) {
+      failure = status;
+    } else if (!status.ok()) {
+      restored_.warnings.insert(status.message());
+    }
+  }
+  return failure;
 }
 
 // Waits for the build, which fails if a client has written a duplicate of a unique value meanwhile.
@@ -647,8 +694,8 @@ Status LogicalRestorer::create_index(const std::string& keyspace,
       return Status(
           Code::kPreconditionFailed,
           "the index " + escape_for_terminal(name) + " of " + keyspace +
-              " could not be built; 'quorate kv indexes' says why. Correct that, delete " +
-              "the index, and repeat the restore");
+              " could not be built; 'quorate kv indexes' says why. Correct that, and then " +
+              "delete the index and create it again");
     }
   }
 }
@@ -836,10 +883,16 @@ Status LogicalRestorer::copy_setting(const std::string& keyspace, const std::str
   if (options_.is_only_missing) {
     const Result<ReplyTree> current = target.run_one({"CONFIG", "GET", name});
     // A node of 0.3.0 refuses CONFIG GET, which must not prevent the undo of a drop.
-    if (current.status().code() != Code::kInvalidArgument || !has_created_keyspace_) {
+    if (current.status().code() != Code::kInvalidArgument) {
       RETURN_IF_ERROR(current);
+    } else if (!has_created_keyspace_) {
+      restored_.warnings.insert("the setting " + escape_for_terminal(name) + " of " + keyspace +
+                                " may be missing; repeat the restore with a node of release 0.4.0");
+      return Status::success();
     }
-    if (current.ok() && !current->text.empty() && current->text != value) {
+    const bool is_cleared = current.ok() && current->is_null();
+    if (is_cleared ? !value.empty()
+                   : current.ok() && !current->text.empty() && current->text != value) {
       warn_of_kept(keyspace, name);
       return Status::success();
     }

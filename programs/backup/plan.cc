@@ -137,6 +137,12 @@ bool overlaps(const LoggedDeletion& deletion, RestorePoint::Deletion wanted,
   return kv::parent_keyspace(deletion.database) == kv::parent_keyspace(database);
 }
 
+std::string repetition_warning(const std::string& deletion) {
+  return "a second " + deletion +
+         " has followed, so the writes in between are missing; to find it, repeat the restore with "
+         "a time just after the one in the summary";
+}
+
 Status before_backup_error(uint64_t at_ms) {
   return Status(Code::kPreconditionFailed, "the backup begins at " + format_time(at_ms));
 }
@@ -512,12 +518,19 @@ Result<kv::Keyspace> RestorePlan::find_keyspace(const RestorePoint& point, const
   Result<RebuiltState> meta_group = load_snapshot(0, progress);
   RETURN_IF_ERROR(meta_group);
   std::optional<kv::Keyspace> keyspace = live_keyspace(*meta_group, parent);
+  bool is_recreated = false;
   const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
     if (millis_of(entry.timestamp) > *point.at_ms + kDeletionSearchMillis) {
       return false;
     }
     RETURN_IF_ERROR(apply_entry(entry, *meta_group));
     std::optional<kv::Keyspace> next = live_keyspace(*meta_group, parent);
+    if (cutoffs_.contains(0)) {
+      if (std::exchange(is_recreated, next.has_value()) && !next.has_value()) {
+        warnings_.insert(repetition_warning("drop"));
+      }
+      return true;
+    }
     if (!keyspace.has_value() || next.has_value() || millis_of(meta_group->stamp) < *point.at_ms) {
       keyspace = std::move(next);
       return true;
@@ -526,7 +539,7 @@ Result<kv::Keyspace> RestorePlan::find_keyspace(const RestorePoint& point, const
     if (point.before == RestorePoint::Deletion::kDrop) {
       limit_ms_ = millis_of(meta_group->stamp);
     }
-    return false;
+    return point.before == RestorePoint::Deletion::kDrop;
   };
   RETURN_IF_ERROR(replay(0, *meta_group, progress, on_entry));
   if (!keyspace.has_value()) {
@@ -576,9 +589,7 @@ Status RestorePlan::find_deletion(uint32_t group, const RestorePoint& point,
         "the keys were deleted in steps, as in a keyspace with an index, so writes that were made "
         "meanwhile may be missing");
   } else if (is_repeated) {
-    warnings_.insert(
-        "a second flush has followed, so the writes in between are missing; to find it, repeat the "
-        "restore with a time just after the one in the summary");
+    warnings_.insert(repetition_warning("flush"));
   }
   return Status::success();
 }

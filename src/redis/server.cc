@@ -95,9 +95,16 @@ void put_setting(Call& call) {
   call.reply.ok();
 }
 
-// The internal command `_get name`, which returns a setting of the keyspace.
+// The internal command `_get name`, which returns a setting of the keyspace. The reply is empty if
+// it was never set. It is null if it was set to an empty value, which a restore must not overwrite.
 void get_setting(Call& call) {
-  call.reply.bulk(CollectionRows(call, MetaRowKind::kSettings).find(call[1]).value_or(""));
+  constexpr FormatLevel kLevel{5};
+  CollectionRows settings(call, MetaRowKind::kSettings);
+  const auto value = settings.find(call[1]);
+  if (value == "" && call.context.level >= kLevel.number()) {
+    return call.reply.null();
+  }
+  call.reply.bulk(value.value_or(""));
 }
 
 constexpr uint32_t kAlwaysAllowedFlags = kFast | kLoading | kStale;

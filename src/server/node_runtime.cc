@@ -84,7 +84,7 @@ constexpr Duration kMovingTime = Duration::seconds(3);
 constexpr Duration kMovingPollInterval = Duration::millis(100);
 constexpr Duration kStopPollInterval = Duration::millis(20);
 // A deletion that is repeated within this time has one event, so that a loop cannot displace
-// others.
+// others. The drop of a keyspace always has its own.
 constexpr Duration kEqualDeletionInterval = Duration::seconds(10);
 
 wal::SyncPolicy sync_policy(const std::string& word) {
@@ -880,19 +880,21 @@ void NodeRuntime::report_emptied_keyspaces() {
   }
 }
 
-// The events are only in memory, so the log file gets the same text.
+// The events are only in memory, so the log file gets the same text. It also gets the repetitions,
+// because each may have deleted other keys.
 void NodeRuntime::record_deletion(const Caller* caller, std::string_view peer,
                                   const listener::Deletion& deletion) {
   const std::string& action = deletion.action;
   const std::string title = (caller == nullptr ? "A client" : caller->name()) + " sent " +
                             (is_utf8(action) ? action : percent_encode(action));
+  const std::string detail = "From " + std::string(peer) + "." + undo_advice(deletion);
+  log_.warning("deleted", {{"message", title + ". " + detail}});
   const Instant now = clock_.now();
-  if (std::exchange(last_deletion_, title) == title && now < next_equal_deletion_at_) {
+  if (std::exchange(last_deletion_, title) == title && now < next_equal_deletion_at_ &&
+      deletion.kind != listener::Deletion::Kind::kDropKeyspace) {
     return;
   }
   next_equal_deletion_at_ = now + kEqualDeletionInterval;
-  const std::string detail = "From " + std::string(peer) + "." + undo_advice(deletion);
-  log_.warning("deleted", {{"message", title + ". " + detail}});
   console_->record_event({.severity = ClusterEvent::Severity::kWarning,
                           .kind = "deleted",
                           .title = title,

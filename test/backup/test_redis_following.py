@@ -214,6 +214,20 @@ def test_a_stream_is_copied_whole_if_its_changes_do_not_suffice(ours, tmp_path, 
 
 
 @DIRECTIONS
+def test_an_xsetid_of_an_earlier_round_cannot_hide_an_entry(ours, tmp_path, direction):
+    with real_redis(tmp_path) as other:
+        source, target, words = ends(direction, ours.nodes[1].resp, other)
+        send(source, *entries("s", 200), "XSETID s 1000-0")
+        with following(ours, *words) as process:
+            send(source, "XSETID s 200-1")
+            catch_up(source, target)
+            catch_up(source, target)
+            send(source, "MULTI", "XADD s 500-1 f a", "XADD s 1001-1 f a", "XDEL s 5-1", "EXEC")
+            finish(process)
+        assert_same(everything(target), everything(source))
+
+
+@DIRECTIONS
 def test_the_final_pause_writes_only_the_streams_that_differ(ours, tmp_path, direction):
     def count_writes():
         if direction == "export":

@@ -4,6 +4,7 @@ says that it has no archive."""
 import concurrent.futures
 import itertools
 import json
+import os
 import random
 import re
 import threading
@@ -234,6 +235,79 @@ def test_a_repeated_restore_keeps_the_settings_that_were_made_since(single, tmp_
     assert after["keys"][0] == {**before["keys"][0], b"shop": library.encode()}
     assert "noeviction" in str(after["settings"][1])
     assert after["settings"][2] == before["settings"][2]
+
+
+def test_a_repeated_restore_keeps_a_setting_that_was_cleared_since(single, tmp_path):
+    _, restore = drop_a_furnished_keyspace(single, tmp_path / "shop.qb")
+    say(single, *restore)
+    port, name = single.nodes[1].resp, "notify-keyspace-events"
+    send(port, SHOP, ("CONFIG", "SET", name, ""))
+    assert f"keeps its current {name}" in say(single, *restore, "--json")
+    assert send(port, SHOP, f"CONFIG GET {name}")[1][1] == b""
+
+
+def test_a_keyspace_that_was_created_again_gets_its_settings_or_a_warning(single, tmp_path):
+    http = single.nodes[1].client(60)
+    settings = {"keys_max": 9, "compress_above": 500, "local_reads": True}
+    assert http.post("/v1/keyspaces", {"name": "shop", **settings}).ok
+    say(single, "kv", "put", "a", "1", "--keyspace", "shop")
+    say(single, "backup", tmp_path / "shop.qb")
+
+    def warnings_with(**chosen):
+        say(single, "keyspace", "delete", "shop")
+        assert http.post("/v1/keyspaces", {"name": "shop", **chosen}).ok
+        said = say(single, "restore", tmp_path / "shop.qb", "--missing", "--keyspace", "shop",
+                   "--json")
+        return "\n".join(json.loads(said).get("warnings", []))
+    assert warnings_with() == ""
+    assert http.get("/v1/keyspaces/shop").json().items() >= settings.items()
+    warnings = warnings_with(compress_above=77, partitions=2)
+    assert "current compress_above" in warnings and "current number of partitions" in warnings
+    assert http.get("/v1/keyspaces/shop").json()["compress_above"] == 77
+    assert "shop is volatile now" in warnings_with(volatile=True)
+
+
+@pytest.mark.skipif("QUORATE_OLD_BINARY" not in os.environ, reason="needs the previous release")
+def test_a_restore_can_be_repeated_with_a_node_of_the_previous_release(directory, tmp_path):
+    with Cluster(f"{directory}/old", count=1, settings=SETTINGS) as old:
+        old.nodes[1].binary = os.environ["QUORATE_OLD_BINARY"]
+        http = old.start().nodes[1].client(60)
+        assert http.post("/v1/keyspaces", {"name": "shop", "partitions": 2}).ok
+        send(old.nodes[1].resp, SHOP, "CONFIG SET maxmemory-policy volatile-lru",
+             *[f"SET {n} 1" for n in range(20)])
+        say(old, "backup", tmp_path / "shop.qb")
+        assert http.call("DELETE", "/v1/keyspaces/shop").ok
+        restore = ["restore", tmp_path / "shop.qb", "--missing", "--keyspace", "shop"]
+        interrupt_after(old.nodes[1], restore, b"\r\nSET\r\n")
+        assert "maxmemory-policy of shop may be missing" in say(old, *restore, "--json")
+        assert send(old.nodes[1].resp, SHOP, "DBSIZE")[1] == 20
+
+
+def test_a_failed_index_leaves_nothing_else_of_a_restore_undone(single, tmp_path):
+    say(single, "kv", "create-index", "mails", "mail", "--unique")
+    say(single, "kv", "put", "user", '{"mail":"a"}')
+    say(single, "queue", "produce", "jobs", "x")
+    say(single, "backup", tmp_path / "all.qb")
+    say(single, "kv", "delete-index", "mails")
+    say(single, "kv", "put", "twin", '{"mail":"a"}')
+    done = run(single, "restore", str(tmp_path / "all.qb"), "--force")
+    assert done.returncode == 1 and b"could not be built" in done.stderr, done
+    assert not single.nodes[1].client(60).get("/v1/queues/jobs").json()["settings"]["paused"]
+
+
+def test_a_repeated_deletion_is_not_hidden_by_the_first(single, tmp_path):
+    node = single.nodes[1]
+    catch_up(single, tmp_path)
+    for value in "first", "second":
+        say(single, "keyspace", "create", "shop")
+        send(node.resp, SHOP, f"SET a {value}")
+        say(single, "keyspace", "delete", "shop")
+    wait_until(lambda: say(single, "cluster", "events").count("sent DELETE") == 2)
+    done = run(single, *undo_command(single, "DELETE /v1/keyspaces/shop", tmp_path))
+    assert b"a second drop" in done.stderr, done
+    for prefix in "ab":
+        say(single, "kv", "delete-range", prefix)
+    wait_until(lambda: node.log_text().count("sent POST /v1/kv:delete_range") == 2)
 
 
 def test_a_restore_fails_if_its_unique_index_cannot_be_built(single, tmp_path):

@@ -119,6 +119,9 @@ class RedisEnd final : public CopyEnd {
     return may_have_run({"swapdb"}, calls_);
   }
 
+  // Redis does not report the key of an XSETID.
+  bool may_have_rewound_stream() override { return may_have_run({"xsetid"}, calls_); }
+
   // A replaced stream can have the old IDs with other contents, and Redis does not say how a key
   // has changed. But each of its entries has needed an XADD, or else one of a few rare commands.
   // A node of Quorate counts only the commands of its own clients, which proves nothing.

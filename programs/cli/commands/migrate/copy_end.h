@@ -37,6 +37,8 @@ class CopyEnd : public RedisEndpoint {
   // Must precede the poll() that begins a round of copying. Returns true if keys may have changed
   // without being reported.
   [[nodiscard]] virtual bool begin_round(bool /*is_last*/) { return false; }
+  // Returns true if the last ID of any stream may have been lowered during the previous round.
+  [[nodiscard]] virtual bool may_have_rewound_stream() { return false; }
   // Returns true if a changed stream, just found with this length, may have been replaced since the
   // previous round began, although KeyChanges::new_keys lacks it.
   [[nodiscard]] virtual bool may_have_replaced_stream(uint64_t /*length*/) { return false; }

@@ -590,7 +590,12 @@ class DatabaseCopier {
       context_.io().error("quorate: changes may have been missed; copying everything again\n");
       return copy_everything();
     }
+    // Any later XADD to a rewound stream may use an ID that update_stream() would skip.
+    const bool may_have_rewound = source_.may_have_rewound_stream();
     for (Database& database : databases_) {
+      if (may_have_rewound) {
+        database.verified_streams.clear();
+      }
       for (const std::string& key :
            round == Round::kCompareOnly ? changed_keys_ : changes.new_keys) {
         database.verified_streams.erase(key);
