@@ -13,6 +13,7 @@ import pytest
 
 from checksum import crc32c
 from quorate import streams
+from quorate.shipping import source_of
 from stream_cluster import Workers, quorate, status
 from stream_edits import EDITS, edited_job, expected_rows
 from stream_engine import ENGINE, NEEDS_ENGINE, ROOT
@@ -208,18 +209,27 @@ def test_the_older_rows_of_a_new_source_are_late(cluster, client, workers, kind,
 def test_the_fingerprint_of_a_function_is_the_same_in_every_python(tmp_path):
     """Checkpoints contain these fingerprints. QUORATE_PYTHONS may name further interpreters."""
     (tmp_path / "job.py").write_text("""
-import datetime, operator, re
+import datetime, fractions, operator, os, pathlib, re, urllib.parse
 from quorate.shipping import source_of
 SHOPS, WORD, DAY = {"a", "b", "c", "d"}, re.compile("[a-z]+"), datetime.date(2026, 1, 1)
+DAY = [DAY, re.I, pathlib.Path("/a/b"), fractions.Fraction(1, 3), datetime.timezone.utc,
+       urllib.parse.urlsplit, os.path.normpath, WORD.search]
 def key(row, first=operator.itemgetter(0), *, width=3):
     'A docstring.'
     for name, value in [(one, row[one]) for one in row if one in SHOPS]:
         yield f"{first(name)!r:>{width}}{value[1:]}", WORD, DAY, lambda: None
 print(source_of(key)[1])""")
     for seed, python in enumerate([sys.executable] * 2 + os.getenv("QUORATE_PYTHONS", "").split()):
-        assert "5be8f28d14d7\n" == subprocess.check_output(
+        assert "7952b3bc470a\n" == subprocess.check_output(
             [python, tmp_path / "job.py"], text=True,
             env={"PYTHONPATH": str(ROOT / "clients/python"), "PYTHONHASHSEED": str(seed)})
+
+
+def test_the_fingerprint_of_a_method_depends_on_its_object():
+    def fingerprint(method):
+        return source_of(lambda row: method(row["url"]))[1]
+    methods = [re.compile("a").search, re.compile("b").search, {"a": 1}.get, {"a": 2}.get]
+    assert len(set(map(fingerprint, methods * 2))) == len(methods)
 
 
 def test_submit_status_and_cancel_say_what_is_in_the_way(tmp_path, cluster, client):

@@ -8,12 +8,17 @@ from __future__ import annotations
 import ast
 import copy
 import copyreg
+import datetime
 import dis
+import enum
+import fractions
 import hashlib
 import inspect
 import linecache
+import pathlib
 import pickle
 import pickletools
+import re
 import sys
 import types
 from typing import Any, Dict, Iterator, List, Mapping, Set, Tuple, Union
@@ -66,9 +71,19 @@ def _canonical(value: Any, parents: Tuple[int, ...] = ()) -> str:
         return ascii(value)
     if id(value) in parents:
         return "cycle"
-    if isinstance(value, (type, types.FunctionType, types.BuiltinFunctionType, types.ModuleType)):
-        return value.__name__
-    if isinstance(value, ast.AST):
+    if (isinstance(value, (types.MethodType, types.BuiltinMethodType))
+            and not isinstance(value.__self__, (type(None), types.ModuleType))):
+        parts = [value.__name__, *each([value.__self__])]  # such as the search() of a pattern
+    elif isinstance(value, (type, types.FunctionType, types.BuiltinFunctionType, types.ModuleType)):
+        # In some versions, a function such as os.path.normpath has the name of its C version.
+        return re.sub("^_path_", "", value.__name__)
+    elif isinstance(value, enum.Enum):  # pickle reduces this and the next types by version
+        parts = each([type(value), value.value])
+    elif isinstance(value, (pathlib.PurePath, fractions.Fraction)):
+        parts = [str(value)]
+    elif isinstance(value, datetime.timezone):
+        parts = each([value.utcoffset(None), value.tzname(None)])
+    elif isinstance(value, ast.AST):
         parts = [value.__class__.__name__, *each(_fields_of(value))]
     elif isinstance(value, (Mapping, set, frozenset)):
         parts = sorted(each(value.items() if isinstance(value, Mapping) else value))
@@ -77,6 +92,8 @@ def _canonical(value: Any, parents: Tuple[int, ...] = ()) -> str:
     else:
         reduce = copyreg.dispatch_table.get(type(value), lambda one: one.__reduce_ex__(2))
         reduced = reduce(value)  # its fourth and fifth items are iterators
+        if isinstance(reduced, str):  # a global name, such as that of a cached function
+            return reduced
         parts = each([*reduced[:3], *(list(one or ()) for one in reduced[3:5])])
     return f"({','.join(parts)})"
 
