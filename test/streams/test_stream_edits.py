@@ -126,17 +126,33 @@ MEANINGS = {
     "distincts": (f"SELECT DISTINCT g FROM {KEYED}", "k", "n", KEY),
     "ranks": (f"SELECT row_number() OVER (PARTITION BY g ORDER BY seen) FROM {KEYED}", "k + 1",
               "k + 2", KEY),
+    "looked_up": ("SELECT region, count(*) FROM e JOIN shops ON e.$ = shops.k GROUP BY region",
+                  "k", "n", KEY),
+    "banded": ("SELECT r, count(*) FROM e JOIN (VALUES (1, 2)) f(k, r) ON e.$ < f.k GROUP BY r",
+               "k", "n", KEY),
+    "scalar": (f"SELECT g, count(*) FROM {KEYED} GROUP BY g".replace(
+        "$", "(SELECT max(region) FROM shops WHERE shops.k = e.$)"), "k", "n", KEY),
+    "member": ("SELECT g, count(*) FROM (SELECT $ IN (SELECT k FROM shops) AS g FROM e) GROUP BY g",
+               "k", "n", KEY),
+    "unnested": ("SELECT g, count(*) FROM e, unnest([k, $]) u(g) GROUP BY g", "1", "2", KEY),
+    "ranged": ("SELECT g, count(*) FROM e, range($) u(g) GROUP BY g", "k", "n", KEY),
+    "limited": ("SELECT count(s) FROM (SELECT k, max(n) AS s FROM e GROUP BY k) JOIN "
+                "(FROM range(3) f(k) ORDER BY k $ LIMIT 1) USING (k)", "ASC", "DESC", TABLE),
     "listed": ("SELECT r, sum(s) FROM (SELECT k, sum(n) AS s FROM e GROUP BY k) "
                "JOIN (VALUES (1, $)) f(k, r) USING (k) GROUP BY r", "1", "2", TABLE),
     "fixed_side": ("SELECT r, n FROM (VALUES (1, $)) f(k, r) LEFT JOIN e USING (k)", "1", "2",
                    TABLE)}
 DEFINITIONS = """
-CREATE TABLE e (k BIGINT, n BIGINT, seen TIMESTAMP, c BIGINT AS (k % 10))
-  WITH (connector = 'stream', watermark = 'seen');
 CREATE FUNCTION f(k BIGINT) RETURNS BIGINT LANGUAGE python AS $$f = lambda k: k % 20$$;
+CREATE MACRO slot(k, n) AS k % 40;
+CREATE TABLE e (k BIGINT, n BIGINT, seen TIMESTAMP, c BIGINT AS (k % 10),
+                by_macro AS (slot(k, n)), by_call AS (f(k)))
+  WITH (connector = 'stream', watermark = 'seen');
 CREATE MATERIALIZED VIEW shared AS SELECT k % 30 AS g FROM e;
 CREATE TABLE shops (k BIGINT, region VARCHAR);
 CREATE VIEW computed AS SELECT c, count(*) FROM e GROUP BY c;
+CREATE VIEW expanded AS SELECT by_macro, count(*) FROM e GROUP BY by_macro;
+CREATE VIEW derived AS SELECT by_call, count(*) FROM e GROUP BY by_call;
 CREATE VIEW called AS SELECT g, count(*) FROM (SELECT f(k) AS g FROM e) GROUP BY g;
 CREATE VIEW viewed AS SELECT g, count(*) FROM shared GROUP BY g;
 CREATE VIEW sums AS SELECT k, sum(n) AS s FROM e GROUP BY k;
@@ -156,6 +172,7 @@ def test_an_edit_that_changes_what_state_means_is_refused(tmp_path, cluster, cli
             "north", "south") if is_edited else text
 
     reasons = {"computed": KEY, "called": KEY, "viewed": KEY, "regions": TABLE,
+               "expanded": KEY, "derived": KEY,
                **{view: case[-1] for view, case in MEANINGS.items()}}
     assert submit_sql(cluster, tmp_path, script(False)).returncode == 0
     add(client, "e", [{"k": 1, "n": 1, "seen": str(BEGIN)}])

@@ -340,6 +340,38 @@ def test_cancel_prevents_a_run_that_flink_is_planning_for_a_dead_worker(tmp_path
         assert flink.settings["$internal.pipeline.job-id"] == planned
 
 
+def test_an_edit_in_flink_may_still_drop_state_after_its_worker_has_died(tmp_path, directory):
+    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
+            Workers(cluster.start(), tmp_path) as workers:
+        runner = ("--runner", f"flink={flink.url}")
+        workers.start()
+        submit(cluster, tmp_path, "pages", FLINK, *runner)
+        wait_until(lambda: status(cluster, "pages").get("url"))
+        flink.is_planning = True
+        submit(cluster, tmp_path, "pages", FLINK.replace("sum(", "max("), *runner,
+               "--from", "pages", "--drop-state", "pages")
+        wait_until(lambda: "RUNNING" in list(flink.results.values()))
+        flink.is_planning = False
+        flink.jobs.append(("2", flink.settings["pipeline.name"], "RUNNING"))
+        assert quorate(cluster, "cancel", "pages", "--wait", "0").returncode != 0
+        kill_one(workers)
+        assert quorate(cluster, "cancel", "pages", "--wait", "50s").stdout == "cancelled\n"
+        assert flink.jobs[1][2] == "FINISHED"
+
+
+def test_cancel_stops_the_run_that_an_edit_with_an_invalid_runner_has_left(tmp_path, directory):
+    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
+            Workers(cluster.start(), tmp_path) as workers:
+        workers.start()
+        submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+        wait_until(lambda: status(cluster, "pages").get("url"))
+        assert cluster.nodes[1].client().post("/v1/jobs/pages/submit", {
+            "script": FLINK, "from": "pages", "runner": f"flink={flink.url},state=rocks"}).ok
+        wait_for(cluster, "pages", "failed")
+        assert quorate(cluster, "cancel", "pages", "--wait", "50s").stdout == "cancelled\n"
+        assert flink.jobs[0][2] == "FINISHED"
+
+
 def test_restarts_in_flink_count_as_failures_and_not_as_checkpoints(tmp_path, directory):
     with Gateway() as flink, Cluster(directory, count=1) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:

@@ -290,9 +290,10 @@ Status FlinkAttempt::adopt_unrecorded_run() {
 Result<flink::TranslatedJob> FlinkAttempt::translate(TableVersionGuard* guard) {
   auto saved = saved_layout(run_);
   RETURN_IF_ERROR(saved);
+  const bool is_edit = run_.key.submitted_at_ms != assignment_.submitted_at_ms;
   flink::TranslationOptions options = {.submitted_at_ms = assignment_.submitted_at_ms,
                                        .saved = std::move(*saved),
-                                       .drop_state = assignment_.drop_state};
+                                       .drop_state = is_edit ? assignment_.drop_state : ""};
   if (guard != nullptr) {
     options.job = assignment_.worker.pool + "/" + assignment_.job;
     options.inspect = [&](const std::vector<kernel::Statement>& statements) {
@@ -747,7 +748,15 @@ Status FlinkAttempt::handle_unassignment() {
 }  // namespace
 
 Status supervise_flink_job(Client& client, const Assignment& assignment, bool& is_refused) {
-  const auto runner = flink::RunnerOptions::parse(assignment.runner);
+  auto runner = flink::RunnerOptions::parse(assignment.runner);
+  if (!runner.ok()) {
+    // An edit with an invalid option has left the previous run alone. Its gateway is the same.
+    if (const auto is_stopping = is_job_stopping(client, assignment);
+        is_stopping.ok() && *is_stopping) {
+      runner =
+          flink::RunnerOptions::parse(assignment.runner.substr(0, assignment.runner.find(',')));
+    }
+  }
   RETURN_IF_ERROR(runner);
   FlinkAttempt attempt(client, assignment, *runner);
   const Status status = attempt.run();

@@ -139,11 +139,10 @@ void record_inputs(const duckdb::ParsedExpression& expression, const duckdb::Col
       });
 }
 
-// Returns the type of the most recently added computed column, by binding its expression over a row
-// of NULLs. Throws if the expression is not deterministic.
-duckdb::LogicalType last_column_type(duckdb::ClientContext& context,
-                                     const duckdb::ColumnList& columns,
-                                     const ConnectorTable& table) {
+// Binds the most recently added computed column over a row of NULLs, records its origin with all
+// macros expanded, and returns its type. Throws if the expression is not deterministic.
+duckdb::LogicalType bind_last_column(duckdb::ClientContext& context,
+                                     const duckdb::ColumnList& columns, ConnectorTable& table) {
   std::string row;
   const auto add = [&row](const std::string& name, const std::string& type) {
     row += (row.empty() ? "NULL::" : ", NULL::") + type + " AS " +
@@ -164,6 +163,8 @@ duckdb::LogicalType last_column_type(duckdb::ClientContext& context,
     planner.CreatePlan(std::move(parser.statements[0]));
     find_nondeterministic(*planner.plan, nondeterministic);
     type = planner.types.back();
+    const duckdb::Expression& bound = *planner.plan->children.at(0)->expressions.back();
+    table.origins.push_back({.value = {{table.name, text_with_functions(bound)}}});
   });
   if (!nondeterministic.empty()) {
     throw duckdb::BinderException(
@@ -201,7 +202,7 @@ duckdb::LogicalType extract_computed(duckdb::ClientContext& context,
   const std::string text = expression.ToString();
   table.computed_columns.push_back(
       {name, type.empty() ? text : "CAST(" + text + " AS " + type + ")"});
-  return last_column_type(context, columns, table);
+  return bind_last_column(context, columns, table);
 }
 
 // Returns the name of the column that the option `watermark` refers to, or "" without the option.

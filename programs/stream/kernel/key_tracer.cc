@@ -38,10 +38,26 @@ void append_derivation(const std::string& text, std::string& list) {
   list += (list.empty() ? "" : ", ") + text;
 }
 
+void depend_on(const Derivations& input, ColumnOrigin& origin) {
+  for (const auto& [source, text] : input) {
+    origin.value[source] = bounded_derivation(derivation_from(origin, source) + " for " + text);
+  }
+}
+
+bool has_join_conditions(const duckdb::LogicalOperator& op) {
+  using enum duckdb::LogicalOperatorType;
+  return op.type == LOGICAL_COMPARISON_JOIN || op.type == LOGICAL_ASOF_JOIN ||
+         op.type == LOGICAL_DELIM_JOIN;
+}
+
 std::string definition_of_column(const ConnectorTable& table, const std::string& name) {
   std::map<std::string, std::string> definitions;
-  for (const ComputedColumn& column : table.computed_columns) {
+  for (size_t i = 0; i < table.computed_columns.size(); ++i) {
+    const ComputedColumn& column = table.computed_columns[i];
     std::string text = column.expression;
+    if (const std::string bound = derivation_from(table.origins.at(i), table.name); bound != text) {
+      text += " = " + bound;
+    }
     for (const auto& [earlier, definition] : definitions) {
       if (column.expression.find(earlier) != std::string::npos) {
         text += " with " + definition;
@@ -144,6 +160,19 @@ std::vector<const duckdb::Expression*> grouping_keys_of(const duckdb::LogicalOpe
 
 }  // namespace
 
+std::string text_with_functions(const duckdb::Expression& expression) {
+  std::string text = without_numbering(expression.ToString());
+  std::vector<const duckdb::Expression*> parts = {&expression};
+  for (size_t i = 0; i < parts.size(); ++i) {
+    if (const PythonFunction* const function = python_function_of(*parts[i])) {
+      text += "#" + std::to_string(hash64(function->source));
+    }
+    duckdb::ExpressionIterator::EnumerateChildren(
+        *parts[i], [&parts](const duckdb::Expression& child) { parts.push_back(&child); });
+  }
+  return text;
+}
+
 void KeyTracer::add_keys(const duckdb::LogicalOperator& op, Derivations& keys) const {
   if (const auto found = keys_.find(&op); found != keys_.end()) {
     for (const auto& [source, text] : found->second) {
@@ -169,8 +198,14 @@ KeyTracer::Sources KeyTracer::visit(duckdb::LogicalOperator& op,
   }
   Sources sources;
   std::vector<std::vector<ColumnOrigin>> inputs;
+  std::vector<duckdb::ColumnBinding> looked_up;  // the columns of fixed tables and subqueries
   for (const auto& child : op.children) {
-    sources.merge(visit(*child, streams));
+    const bool is_subquery = op.type == LOGICAL_DELIM_JOIN && !inputs.empty();
+    Sources own = is_subquery ? visit_subquery(op, sources, streams) : visit(*child, streams);
+    if (is_subquery || own == Sources{""}) {
+      std::ranges::copy(child->GetColumnBindings(), std::back_inserter(looked_up));
+    }
+    sources.merge(own);
     inputs.push_back(origins_of(*child));
   }
   const auto columns = op.GetColumnBindings();
@@ -191,9 +226,62 @@ KeyTracer::Sources KeyTracer::visit(duckdb::LogicalOperator& op,
     for (size_t i = 0; i < columns.size(); ++i) {
       origins_[columns[i]] = origin_in_union(inputs, i);
     }
+  } else if (op.type == LOGICAL_DELIM_GET) {
+    sources = outer_query_.sources;
+    for (size_t i = 0; i < std::min(columns.size(), outer_query_.columns.size()); ++i) {
+      origins_[columns[i]] = outer_query_.columns[i];
+    }
+  } else if (op.type == LOGICAL_EXPRESSION_GET) {
+    sources.insert("");
+    for (size_t i = 0; i < columns.size(); ++i) {
+      origins_[columns[i]] = {from_each(sources, "col" + std::to_string(i))};
+    }
+  } else if (op.type == LOGICAL_GET) {  // a table function with arguments from each row
+    ColumnOrigin call = {from_each(sources, op.GetName())};
+    for (const ColumnOrigin& argument : inputs[0]) {
+      depend_on(argument.value, call);
+    }
+    for (const duckdb::ColumnBinding& column : columns) {
+      origins_.emplace(column, call);
+    }
   }
   record_keys(op, sources);
+  trace_lookup(op, std::move(looked_up), sources);
   return sources;
+}
+
+KeyTracer::Sources KeyTracer::visit_subquery(duckdb::LogicalOperator& join, const Sources& outer,
+                                             const std::map<std::string, ConnectorTable>& streams) {
+  OuterQuery query = {.sources = outer};
+  for (const auto& value :
+       join.Cast<duckdb::LogicalComparisonJoin>().duplicate_eliminated_columns) {
+    query.columns.push_back(trace(*value, outer));
+  }
+  std::swap(outer_query_, query);
+  Sources sources = visit(*join.children[1], streams);
+  std::swap(outer_query_, query);
+  return sources;
+}
+
+// What a join finds depends on what it looks for. Beside equalities, other conditions are filters.
+void KeyTracer::trace_lookup(duckdb::LogicalOperator& op,
+                             std::vector<duckdb::ColumnBinding> columns, const Sources& sources) {
+  if (!has_join_conditions(op) && op.type != duckdb::LogicalOperatorType::LOGICAL_ANY_JOIN) {
+    return;
+  }
+  if (op.Cast<duckdb::LogicalJoin>().join_type == duckdb::JoinType::MARK) {
+    columns = {op.GetColumnBindings().back()};  // the result of IN or EXISTS
+  }
+  ColumnOrigin condition = {keys_[&op]};
+  if (condition.value.empty()) {
+    duckdb::LogicalOperatorVisitor::EnumerateExpressions(
+        op, [&](const duckdb::unique_ptr<duckdb::Expression>* expression) {
+          depend_on(trace(**expression, sources).value, condition);
+        });
+  }
+  for (const duckdb::ColumnBinding& column : columns) {
+    depend_on(condition.value, origins_[column]);
+  }
 }
 
 // All fixed tables together count as one source without a name.
@@ -237,8 +325,7 @@ void KeyTracer::record_keys(duckdb::LogicalOperator& op, const Sources& sources)
     keys = origins_of(op);
   }
   std::map<std::string, std::set<std::string>> equalities;  // their order has no meaning
-  if (op.type == LOGICAL_COMPARISON_JOIN || op.type == LOGICAL_ASOF_JOIN ||
-      op.type == LOGICAL_DELIM_JOIN) {
+  if (has_join_conditions(op)) {
     for (const auto& condition : op.Cast<duckdb::LogicalComparisonJoin>().conditions) {
       for (const std::string& source : is_equality(condition) ? sources : Sources()) {
         equalities[source].insert(derivation_from(trace(condition.GetLHS(), sources), source) +

@@ -16,6 +16,9 @@
 
 namespace quorate::stream::kernel {
 
+// Returns the text of the expression, and a hash of each Python function that it calls.
+[[nodiscard]] std::string text_with_functions(const duckdb::Expression& expression);
+
 class KeyTracer {
  public:
   KeyTracer() = default;
@@ -29,16 +32,26 @@ class KeyTracer {
 
  private:
   using Sources = std::set<std::string>;
+  // What a correlated subquery receives from the query around it.
+  struct OuterQuery {
+    Sources sources = {};
+    std::vector<ColumnOrigin> columns = {};
+  };
 
   // Returns the tables that the clause and those below it read.
   Sources visit(duckdb::LogicalOperator& op, const std::map<std::string, ConnectorTable>& streams);
   Sources visit_scan(duckdb::LogicalGet& scan, const ConnectorTable* stream);
+  Sources visit_subquery(duckdb::LogicalOperator& join, const Sources& outer,
+                         const std::map<std::string, ConnectorTable>& streams);
+  void trace_lookup(duckdb::LogicalOperator& op, std::vector<duckdb::ColumnBinding> columns,
+                    const Sources& sources);
   void record_keys(duckdb::LogicalOperator& op, const Sources& sources);
   [[nodiscard]] ColumnOrigin trace(const duckdb::Expression& expression,
                                    const Sources& sources) const;
 
   duckdb::column_binding_map_t<ColumnOrigin> origins_;
   std::map<const duckdb::LogicalOperator*, Derivations> keys_;
+  OuterQuery outer_query_;  // of the subquery that is being visited
 };
 
 }  // namespace quorate::stream::kernel

@@ -41,6 +41,25 @@ std::string hash_of_rows(const duckdb::LogicalGet& scan, const duckdb::TableCata
          quoted(table.name) + ")";
 }
 
+// Returns what decides the rows of a clause besides its expressions.
+std::string modifiers_of(const duckdb::LogicalOperator& op) {
+  std::string text = duckdb::LogicalOperatorToString(op.type);
+  if (const auto* const join = dynamic_cast<const duckdb::LogicalJoin*>(&op)) {
+    text += " " + duckdb::JoinTypeToString(join->join_type);
+  } else if (op.type == duckdb::LogicalOperatorType::LOGICAL_ORDER_BY) {
+    for (const auto& order : op.Cast<duckdb::LogicalOrder>().orders) {
+      text += order.GetOrderModifier();
+    }
+  } else if (op.type == duckdb::LogicalOperatorType::LOGICAL_LIMIT) {
+    const auto& limit = op.Cast<duckdb::LogicalLimit>();
+    for (const auto* const bound : {&limit.limit_val, &limit.offset_val}) {
+      const bool is_constant = bound->Type() == duckdb::LimitNodeType::CONSTANT_VALUE;
+      text += " " + (is_constant ? std::to_string(bound->GetConstantValue()) : "");
+    }
+  }
+  return text;
+}
+
 }  // namespace
 
 std::string without_numbering(std::string text) {
@@ -188,6 +207,7 @@ std::string StepDescriber::fixed_rows_query(
   std::string text;
   std::string subqueries;
   for (const duckdb::LogicalOperator* const op : clauses) {
+    text += " " + modifiers_of(*op);
     duckdb::LogicalOperatorVisitor::EnumerateExpressions(
         *op, [&](const duckdb::unique_ptr<duckdb::Expression>* expression) {
           text += " " + text_of(**expression);

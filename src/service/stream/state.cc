@@ -558,7 +558,10 @@ Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
   assignment.interval = spec.interval;
   assignment.parallelism = spec.parallelism;
   assignment.runner = spec.runner;
-  assignment.drop_state = has_own_checkpoint(job) ? std::string_view() : spec.drop_state;
+  // In Flink, the first checkpoints of an edit only record the end of the previous run.
+  if (!has_own_checkpoint(job) || (!spec.runner.empty() && context.level >= kStoppingLevel)) {
+    assignment.drop_state = spec.drop_state;
+  }
   if (!MUTANT(stream_forgets_checkpoints)) {
     (void)find(RecordKind::kCheckpoint, scoped_name, assignment.checkpoint);
   }
