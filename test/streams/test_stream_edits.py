@@ -13,6 +13,7 @@ import pytest
 
 from checksum import crc32c
 from quorate import streams
+from quorate.shipping import source_of
 from stream_cluster import Workers, quorate, status
 from stream_edits import EDITS, edited_job, expected_rows
 from stream_engine import ENGINE, NEEDS_ENGINE, ROOT
@@ -125,17 +126,33 @@ MEANINGS = {
     "distincts": (f"SELECT DISTINCT g FROM {KEYED}", "k", "n", KEY),
     "ranks": (f"SELECT row_number() OVER (PARTITION BY g ORDER BY seen) FROM {KEYED}", "k + 1",
               "k + 2", KEY),
+    "looked_up": ("SELECT region, count(*) FROM e JOIN shops ON e.$ = shops.k GROUP BY region",
+                  "k", "n", KEY),
+    "banded": ("SELECT r, count(*) FROM e JOIN (VALUES (1, 2)) f(k, r) ON e.$ < f.k GROUP BY r",
+               "k", "n", KEY),
+    "scalar": (f"SELECT g, count(*) FROM {KEYED} GROUP BY g".replace(
+        "$", "(SELECT max(region) FROM shops WHERE shops.k = e.$)"), "k", "n", KEY),
+    "member": ("SELECT g, count(*) FROM (SELECT $ IN (SELECT k FROM shops) AS g FROM e) GROUP BY g",
+               "k", "n", KEY),
+    "unnested": ("SELECT g, count(*) FROM e, unnest([k, $]) u(g) GROUP BY g", "1", "2", KEY),
+    "ranged": ("SELECT g, count(*) FROM e, range($) u(g) GROUP BY g", "k", "n", KEY),
+    "limited": ("SELECT count(s) FROM (SELECT k, max(n) AS s FROM e GROUP BY k) JOIN "
+                "(FROM range(3) f(k) ORDER BY k $ LIMIT 1) USING (k)", "ASC", "DESC", TABLE),
     "listed": ("SELECT r, sum(s) FROM (SELECT k, sum(n) AS s FROM e GROUP BY k) "
                "JOIN (VALUES (1, $)) f(k, r) USING (k) GROUP BY r", "1", "2", TABLE),
     "fixed_side": ("SELECT r, n FROM (VALUES (1, $)) f(k, r) LEFT JOIN e USING (k)", "1", "2",
                    TABLE)}
 DEFINITIONS = """
-CREATE TABLE e (k BIGINT, n BIGINT, seen TIMESTAMP, c BIGINT AS (k % 10))
-  WITH (connector = 'stream', watermark = 'seen');
 CREATE FUNCTION f(k BIGINT) RETURNS BIGINT LANGUAGE python AS $$f = lambda k: k % 20$$;
+CREATE MACRO slot(k, n) AS k % 40;
+CREATE TABLE e (k BIGINT, n BIGINT, seen TIMESTAMP, c BIGINT AS (k % 10),
+                by_macro AS (slot(k, n)), by_call AS (f(k)))
+  WITH (connector = 'stream', watermark = 'seen');
 CREATE MATERIALIZED VIEW shared AS SELECT k % 30 AS g FROM e;
 CREATE TABLE shops (k BIGINT, region VARCHAR);
 CREATE VIEW computed AS SELECT c, count(*) FROM e GROUP BY c;
+CREATE VIEW expanded AS SELECT by_macro, count(*) FROM e GROUP BY by_macro;
+CREATE VIEW derived AS SELECT by_call, count(*) FROM e GROUP BY by_call;
 CREATE VIEW called AS SELECT g, count(*) FROM (SELECT f(k) AS g FROM e) GROUP BY g;
 CREATE VIEW viewed AS SELECT g, count(*) FROM shared GROUP BY g;
 CREATE VIEW sums AS SELECT k, sum(n) AS s FROM e GROUP BY k;
@@ -155,6 +172,7 @@ def test_an_edit_that_changes_what_state_means_is_refused(tmp_path, cluster, cli
             "north", "south") if is_edited else text
 
     reasons = {"computed": KEY, "called": KEY, "viewed": KEY, "regions": TABLE,
+               "expanded": KEY, "derived": KEY,
                **{view: case[-1] for view, case in MEANINGS.items()}}
     assert submit_sql(cluster, tmp_path, script(False)).returncode == 0
     add(client, "e", [{"k": 1, "n": 1, "seen": str(BEGIN)}])
@@ -208,18 +226,27 @@ def test_the_older_rows_of_a_new_source_are_late(cluster, client, workers, kind,
 def test_the_fingerprint_of_a_function_is_the_same_in_every_python(tmp_path):
     """Checkpoints contain these fingerprints. QUORATE_PYTHONS may name further interpreters."""
     (tmp_path / "job.py").write_text("""
-import datetime, operator, re
+import datetime, fractions, operator, os, pathlib, re, urllib.parse
 from quorate.shipping import source_of
 SHOPS, WORD, DAY = {"a", "b", "c", "d"}, re.compile("[a-z]+"), datetime.date(2026, 1, 1)
+DAY = [DAY, re.I, pathlib.Path("/a/b"), fractions.Fraction(1, 3), datetime.timezone.utc,
+       urllib.parse.urlsplit, os.path.normpath, WORD.search]
 def key(row, first=operator.itemgetter(0), *, width=3):
     'A docstring.'
     for name, value in [(one, row[one]) for one in row if one in SHOPS]:
         yield f"{first(name)!r:>{width}}{value[1:]}", WORD, DAY, lambda: None
 print(source_of(key)[1])""")
     for seed, python in enumerate([sys.executable] * 2 + os.getenv("QUORATE_PYTHONS", "").split()):
-        assert "5be8f28d14d7\n" == subprocess.check_output(
+        assert "7952b3bc470a\n" == subprocess.check_output(
             [python, tmp_path / "job.py"], text=True,
             env={"PYTHONPATH": str(ROOT / "clients/python"), "PYTHONHASHSEED": str(seed)})
+
+
+def test_the_fingerprint_of_a_method_depends_on_its_object():
+    def fingerprint(method):
+        return source_of(lambda row: method(row["url"]))[1]
+    methods = [re.compile("a").search, re.compile("b").search, {"a": 1}.get, {"a": 2}.get]
+    assert len(set(map(fingerprint, methods * 2))) == len(methods)
 
 
 def test_submit_status_and_cancel_say_what_is_in_the_way(tmp_path, cluster, client):
