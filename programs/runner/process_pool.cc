@@ -74,7 +74,8 @@ void ProcessPool::start(const TestProcessSpec& process) {
       reason.empty() ? start_monitored(process)
                      : Result<std::unique_ptr<ProcessMonitor>>(Status(Code::kNotFound, reason));
   if (!monitor.ok()) {
-    report_start_failure(process.id, monitor.status().message());
+    report_start_failure(
+        process.id, std::string(kCannotRunPrefix) + "the command: " + monitor.status().message());
     return;
   }
   if (options_.on_output) {

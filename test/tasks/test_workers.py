@@ -51,6 +51,12 @@ def test_each_failure_has_a_message_and_an_exit_code(fleet):
     assert "QUORATE_TOKEN" not in fleet.exec("--", "env", QUORATE_TOKEN="secret").stdout
 
 
+def test_exec_names_the_directory_that_the_worker_lacks(fleet, tmp_path):
+    done = fleet.exec("--dir", tmp_path / "absent", "--", "true")
+    assert done.returncode == 127
+    assert f"its working directory does not exist: {tmp_path}/absent" in done.stderr
+
+
 def test_a_remote_command_gets_the_intended_standard_input(fleet):
     def pipe(*words, data=b"a\xff\n"):
         return subprocess.run([BINARY, "exec", *words], input=data, capture_output=True,
