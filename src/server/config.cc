@@ -642,6 +642,17 @@ std::string format_setting(const ConfigKeySpec& key, const ParsedSetting& settin
   return quoted(setting.values[0]);
 }
 
+// Returns null unless the variable is named after a section, as QUORATE_TLS is.
+const ConfigKeySpec* first_key_in_section(const std::string& variable) {
+  for (const ConfigKeySpec& key : config_keys()) {
+    const size_t dot = key.name.find('.');
+    if (dot != std::string_view::npos && env_variable_of(key.name.substr(0, dot)) == variable) {
+      return &key;
+    }
+  }
+  return nullptr;
+}
+
 }  // namespace
 
 std::string env_variable_of(std::string_view name) {
@@ -734,8 +745,15 @@ std::vector<std::string> environment_warnings(const std::vector<std::string>& va
         std::find(names.begin(), names.end(), variable) != names.end()) {
       continue;
     }
-    // Warn only about a name that resembles a setting. Other programs may set variables with our
-    // prefix, as Kubernetes does for a service named quorate.
+    if (const ConfigKeySpec* const key = first_key_in_section(variable)) {
+      warnings.push_back("the variable " + variable +
+                         " is ignored, because it names a whole section; use one variable for each "
+                         "setting, such as " +
+                         env_variable_of(key->name));
+      continue;
+    }
+    // Otherwise warn only about a name that resembles a setting. Other programs may set variables
+    // with our prefix, as Kubernetes does for a service named quorate.
     const std::string_view match = closest_match(variable.substr(kEnvPrefix.size()), suffixes);
     if (!match.empty()) {
       warnings.push_back("the variable " + variable + " is ignored; did you mean " +

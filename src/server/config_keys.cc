@@ -467,7 +467,8 @@ constexpr ConfigKeySpec kKeys[] = {
     {"storage.sync_interval", "duration", "10ms",
      "Time between two syncs if storage.sync = interval.", set_duration<&Config::sync_interval>},
     {"storage.engine", "word", "uring",
-     "Disk I/O engine: uring or plain. Use plain if the kernel does not allow io_uring.",
+     "Disk I/O engine: uring or plain. If the kernel does not allow io_uring, a node uses plain by "
+     "itself. Its log line 'open' names the engine in use.",
      set_engine},
     {"storage.segment_bytes", "size", "64MiB", "Size of each segment file of the write-ahead log.",
      set_size<&Config::segment_bytes, limits::kWalSegmentBytesMax>},

@@ -431,8 +431,10 @@ Status NodeRuntime::open_node() {
   caches_->serve_local_reads(*kv_, *keyspaces_);
   open_console();
   admin_->set_metrics_view(console_->view());
+  const bool uses_uring = disk_->engine() != os::Disk::EngineKind::kBlocking;
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
+                     {"engine", uses_uring ? "uring" : "plain"},
                      {"raft", Address{config_.raft_listen.host, net_->port()}.text()},
                      {"groups", node_->groups()},
                      {"replicas", node_->group_ids().size()},

@@ -91,6 +91,15 @@ def test_a_cluster_restarts_after_all_addresses_have_changed(cluster):
     client.close()
 
 
+@pytest.mark.parametrize("engine", ["uring", "plain"])
+def test_a_node_logs_the_storage_engine_that_it_uses(directory, engine):
+    with Cluster(directory, count=1, settings={"storage.engine": engine}) as cluster:
+        node = cluster.start().nodes[1]
+        files = subprocess.run(["ls", "-l", f"/proc/{node.process.pid}/fd"], capture_output=True,
+                               text=True, timeout=30, check=False).stdout
+        assert f" engine={'uring' if '[io_uring]' in files else 'plain'} " in node.log_text()
+
+
 def test_a_single_node_restarts_with_its_data(directory):
     with Cluster(directory, count=1) as cluster:
         cluster.start()

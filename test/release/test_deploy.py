@@ -167,6 +167,13 @@ def test_container_files_set_only_known_environment_variables():
     assert not named - known, named - known
 
 
+@pytest.mark.parametrize("section", ["TLS", "MEMORY"])
+def test_a_variable_that_holds_a_whole_section_causes_a_warning(section, tmp_path):
+    done = check({f"QUORATE_{section}": '{"key":"value"}', "QUORATE_DATA": str(tmp_path)})
+    assert f"QUORATE_{section} is ignored, because it names a whole section" in done.stderr
+    assert f"such as QUORATE_{section}_" in done.stderr
+
+
 def test_the_alert_for_slow_commands_ignores_those_that_block(directory):
     alerts = (DEPLOY / "prometheus/alerts.yaml").read_text()
     ignored = re.compile(re.search(r'command_seconds_bucket{command!~"(.*?)"}', alerts)[1])
