@@ -6,6 +6,9 @@
 
 #if defined(__x86_64__)
 #include <nmmintrin.h>
+#elif defined(__aarch64__)
+#include <arm_acle.h>
+#include <sys/auxv.h>
 #endif
 
 namespace quorate {
@@ -28,6 +31,8 @@ constexpr std::array<uint32_t, 256> make_crc32c_table() {
 constexpr auto kCrc32cTable = make_crc32c_table();
 
 #if defined(__x86_64__)
+bool has_crc32c_instruction() { return __builtin_cpu_supports("sse4.2") != 0; }
+
 __attribute__((target("sse4.2"))) uint32_t crc32c_hardware(std::string_view bytes, uint32_t seed) {
   uint64_t crc = ~seed;
   const char* at = bytes.data();
@@ -43,6 +48,23 @@ __attribute__((target("sse4.2"))) uint32_t crc32c_hardware(std::string_view byte
   }
   return ~crc32;
 }
+#elif defined(__aarch64__)
+bool has_crc32c_instruction() { return (::getauxval(AT_HWCAP) & HWCAP_CRC32) != 0; }
+
+__attribute__((target("+crc"))) uint32_t crc32c_hardware(std::string_view bytes, uint32_t seed) {
+  uint32_t crc = ~seed;
+  const char* at = bytes.data();
+  size_t left = bytes.size();
+  for (; left >= 8; at += 8, left -= 8) {
+    uint64_t word;
+    std::memcpy(&word, at, 8);
+    crc = __crc32cd(crc, word);
+  }
+  for (; left > 0; ++at, --left) {
+    crc = __crc32cb(crc, static_cast<uint8_t>(*at));
+  }
+  return ~crc;
+}
 #endif
 
 }  // namespace
@@ -56,8 +78,8 @@ uint32_t crc32c_portable(std::string_view bytes, uint32_t seed) {
 }
 
 uint32_t crc32c(std::string_view bytes, uint32_t seed) {
-#if defined(__x86_64__)
-  static const bool has_instruction = __builtin_cpu_supports("sse4.2") != 0;
+#if defined(__x86_64__) || defined(__aarch64__)
+  static const bool has_instruction = has_crc32c_instruction();
   if (has_instruction) {
     return crc32c_hardware(bytes, seed);
   }

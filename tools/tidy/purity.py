@@ -11,7 +11,9 @@ BANNED_HEADERS = {
 }
 # KeyedHash reads its secret from the kernel. The simulator's runs are repeatable all the same,
 # which shows that nothing depends on the secret. XXH3 gives the same hash on every machine.
-ALLOWED_INCLUDES = {("src/base/hash.cc", "unistd.h"), ("src/redis/plain/strings.cc", "xxhash.h")}
+# So does CRC32C, with or without the instruction that the kernel reports.
+ALLOWED_INCLUDES = {("src/base/hash.cc", "unistd.h"), ("src/redis/plain/strings.cc", "xxhash.h"),
+                    ("src/base/crc.cc", "arm_acle.h"), ("src/base/crc.cc", "sys/auxv.h")}
 SYSTEM_INCLUDE = re.compile(r"^[ \t]*#[ \t]*include[ \t]*<([^>]+)>", re.MULTILINE)
 BANNED_CODE = [
     (re.compile(r"\b(?:system|steady|high_resolution|utc|file)_clock\b"), "a clock"),
