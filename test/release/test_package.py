@@ -19,37 +19,14 @@ import urllib.request
 
 import pytest
 import redis
-import yaml
 
-from cluster import BINARY
 from containers import Podman, eventually, require, run
+from kubernetes_lab import obstacle
 from network import Network, inside
+from release_files import ENGINE, PREPARE_QUEUE, ROOT, STREAM_JOB, use_workers
+from release_files import packages  # noqa: F401 (a fixture)
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
 MACHINE = "localhost/machine"
-# This job needs Python in the stream worker.
-STREAM_JOB = """
-CREATE FUNCTION twice(amount BIGINT) RETURNS BIGINT LANGUAGE python AS $$
-def twice(amount):
-    return 2 * amount
-$$;
-CREATE TABLE orders (customer VARCHAR, amount BIGINT) WITH (connector = 'queue');
-CREATE TABLE totals (customer VARCHAR, total BIGINT) WITH (connector = 'keys', value = 'total');
-INSERT INTO totals SELECT customer, sum(twice(amount)) FROM orders GROUP BY customer;
-"""
-# The job needs this setting, which a worker with only the role writer may not change.
-PREPARE_QUEUE = "queue configure orders --deliveries-max 0"
-
-
-@pytest.fixture(scope="module")
-def packages(tmp_path_factory):
-    if given := os.environ.get("QUORATE_PACKAGES"):
-        return pathlib.Path(given).resolve()
-    made = tmp_path_factory.mktemp("packages")
-    run("cmake", "--build", pathlib.Path(BINARY).parent, "--target", "quorate-archive")
-    run(ROOT / "tools/package", BINARY, made, env={**os.environ, "PYTHON": sys.executable})
-    return made
 
 
 @pytest.mark.soak
@@ -329,14 +306,6 @@ def check_stream_worker_unit(machine, operator, token):
     assert unit not in machine("ls /etc/systemd/system/multi-user.target.wants")
 
 
-def use_workers(shell):
-    """Runs a task and a stream job. `shell` runs a script in a container that reaches the nodes."""
-    assert shell("timeout 120 quorate exec -- id -u") == "700\n"
-    shell("""quorate queue produce orders '{"customer":"ada","amount":4}'""")
-    shell("cat >/tmp/totals.sql; quorate stream submit /tmp/totals.sql", input=STREAM_JOB)
-    eventually(lambda: shell("quorate kv get totals:ada"), "8")
-
-
 def dashboard_queries():
     return [target["expr"] for path in (ROOT / "deploy/grafana").glob("*.json")
             for panel in json.loads(path.read_text())["panels"] for target in panel["targets"]]
@@ -427,7 +396,8 @@ def api_server(folder):
 
 
 class Kubelet:
-    """Runs the pod templates of the API server with Podman, as far as the chart needs it."""
+    """Runs the pod templates of the API server with Podman, as far as the chart needs it. This is
+    for hosts on which kubernetes_lab.py cannot run."""
 
     HOSTS = [*(f"quorate-{n}.quorate-nodes.shop.svc" for n in range(4)), "tasks", "streams", "job"]
 
@@ -483,6 +453,7 @@ class Kubelet:
 
 
 @pytest.mark.soak
+@pytest.mark.skipif(not obstacle(), reason="test_kubernetes.py can use real kubelets here")
 def test_kubernetes_accepts_the_helm_chart_and_its_pods_serve_requests(podman, packages, tmp_path):
     require("helm", "kubectl", "kube-apiserver", "etcd", "openssl")
     with Network(7) as network, inside(network.namespace(1)), api_server(tmp_path) as config:
@@ -549,30 +520,3 @@ def check_pod_security(kubelet, templates):
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "pod"},
                "spec": {**template["spec"], "volumes": list(volumes.values())}}
         run(*kubelet.kubectl, "create", "--dry-run=server", "-f", "-", input=json.dumps(pod))
-
-
-@pytest.mark.soak
-def test_the_helm_chart_refuses_invalid_values_and_labels_the_metrics():
-    require("helm")
-    command = ["helm", "template", "quorate", ROOT / "deploy/helm/quorate", "--set",
-               "image.repository=quorate", "--set"]
-    for setting, error in [("image.repository=", "set image.repository"),
-                           ("replicas=1", "at least 3"), ("replicas=10", "covers 9 nodes"),
-                           ("taskWorkers.replicas=1", "taskWorkers.tokenSecret"),
-                           ("podMonitor.enabled=true", "podMonitor.tokenSecret")]:
-        with pytest.raises(AssertionError, match=error):
-            run(*command, setting)
-    text = run(*command, "podMonitor.enabled=true,podMonitor.tokenSecret=metrics,"
-                         "tls.existingSecret=own,rootToken.existingSecret=own")
-    objects = {each["kind"]: each for each in yaml.safe_load_all(text)}
-    assert "Secret" not in objects
-    three, five = ({each["kind"]: each for each in yaml.safe_load_all(run(*command, setting))}
-                   for setting in ("replicas=3", "replicas=5"))
-    assert five["ConfigMap"]["data"] == {"replicas": "5"}
-    assert five["StatefulSet"]["spec"]["template"] == three["StatefulSet"]["spec"]["template"]
-    for setting, address in [("replicas=3", "quorate.default.svc:7001"), ("tls.hosts={lb}", None),
-                             (r"settings.resp\.load_balancer=lb:1", "lb:1")]:
-        found = re.search(r'QUORATE_RESP_LOAD_BALANCER, value: "(.*)"', run(*command, setting))
-        assert (found and found[1]) == address
-    endpoint, = objects["PodMonitor"]["spec"]["podMetricsEndpoints"]
-    assert endpoint["relabelings"][0]["replacement"] == "quorate"

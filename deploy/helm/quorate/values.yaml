@@ -6,12 +6,32 @@ image:
   pullSecrets: []
 
 # The number of nodes, at least 3. If you install 5 or more, the data has five copies. To add a node,
-# raise it. Before you lower it, run 'quorate cluster delete-node N' for the node with the highest number.
+# raise it. Before you lower it, remove the nodes of the last pods with 'quorate cluster delete-node'.
 replicas: 3
+# If true, Helm refuses to lower replicas while those nodes are members, and prints the commands to run.
+scaleCheck: true
 # If true, no two nodes run on one machine. Turn it off only for tests.
 separateMachines: true
+# These two apply to all pods but the load balancers.
 nodeSelector: {}
 tolerations: []
+# These two apply to all pods.
+priorityClassName: ""
+podAnnotations: {}
+
+# The service for clients. For another type than ClusterIP, also see tls.hosts and networkPolicy.
+service:
+  type: ClusterIP
+  annotations: {}
+# An HAProxy on each machine, which moves its clients within 15 s if their node's machine is lost.
+# Without it, the service routes to the nodes directly, and that takes 40 to 50 s.
+balancer:
+  enabled: true
+  # Clients on a machine that does not match cannot connect.
+  nodeSelector: {kubernetes.io/os: linux}
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 512Mi}
 
 # A node limits its state to half of the memory limit. The request equals the limit, so that the
 # kubelet does not evict a node that is within its limit. A CPU limit would throttle heartbeats.
@@ -22,8 +42,11 @@ storage:
   size: 20Gi
   className: ""   # default: that of the Kubernetes cluster
 
-# Further settings of docs/guide/config.md, for example {memory.state_max: 1GiB}.
+# Further settings of docs/guide/config.md, for example {memory: {state_max: 1GiB}}.
 settings: {}
+# Further volumes of the nodes, for example a ConfigMap with the file for the setting `declarations`.
+extraVolumes: []
+extraVolumeMounts: []
 
 tls:
   # A secret with ca.crt, tls.crt and tls.key. Default: the chart generates a CA and a certificate.
@@ -75,6 +98,10 @@ backup:
   resources:
     requests: {cpu: 500m, memory: 1Gi}
     limits: {memory: 1Gi}
+  # A restore needs as much memory for the largest group as a node does.
+  restoreResources:
+    requests: {cpu: 500m, memory: 4Gi}
+    limits: {memory: 4Gi}
 
 # Needs the Prometheus Operator.
 podMonitor:

@@ -4,11 +4,16 @@
 {{ required "set image.repository to the registry that has your copy of the image" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
-{{- /* Arguments: the root context and the component. */}}
+{{- /* The number of pods that the generated certificate and the load balancers are prepared for. */}}
+{{- define "quorate.nodesMax" }}9{{ end }}
+
+{{- /* Both yield JSON. Arguments: the root context and the component. */}}
 {{- define "quorate.labels" -}}
-app.kubernetes.io/name: quorate
-app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
-app.kubernetes.io/component: {{ last . }}
+{{ dict "app.kubernetes.io/name" "quorate" "app.kubernetes.io/instance" (first .).Release.Name "app.kubernetes.io/component" (last .) | toJson }}
+{{- end }}
+
+{{- define "quorate.podMetadata" -}}
+{{ dict "labels" (include "quorate.labels" . | fromJson) "annotations" (first .).Values.podAnnotations | toJson }}
 {{- end }}
 
 {{- /* The names of the nodes end in this domain, which pods of every namespace can resolve. */}}
@@ -33,12 +38,19 @@ app.kubernetes.io/component: {{ last . }}
 {{- end }}
 
 {{- define "quorate.pod" -}}
+{{ include "quorate.podOnAnyMachine" . }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- end }}
+
+{{- define "quorate.podOnAnyMachine" -}}
 automountServiceAccountToken: false
 # A service named quorate would otherwise inject QUORATE_* variables.
 enableServiceLinks: false
 imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-nodeSelector: {{ toJson .Values.nodeSelector }}
-tolerations: {{ toJson .Values.tolerations }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 securityContext:
   runAsNonRoot: true
   runAsUser: 700
@@ -69,4 +81,56 @@ securityContext:
   secret:
     secretName: {{ include "quorate.tlsSecret" . }}
     items: [{key: ca.crt, path: ca.crt}]
+{{- end }}
+
+{{- /* The script is in the pod, and not in a ConfigMap, because a hook must not depend on the
+       objects of another revision. */}}
+{{- define "quorate.membership" -}}
+command:
+  - python3
+  - -c
+  - |
+    {{- .Files.Get "membership.py" | trim | nindent 4 }}
+{{- end }}
+
+{{- define "quorate.membershipEnv" -}}
+- {name: RELEASE, value: {{ quote .Release.Name }}}
+- {name: NAMESPACE, value: {{ quote .Release.Namespace }}}
+- {name: SEEDS, value: {{ include "quorate.addresses" (list . 8001) | quote }}}
+{{- end }}
+
+{{- /* Flattens nested settings into flags. Arguments: the dictionary of flags to fill, the prefix
+       of the names, and the settings. */}}
+{{- define "quorate.addFlags" -}}
+{{- $flags := first . }}
+{{- range $key, $value := last . }}
+{{- $name := print (index $ 1) (regexReplaceAll "[._]" (lower $key) "-") }}
+{{- if kindIs "map" $value }}
+{{- include "quorate.addFlags" (list $flags (print $name "-") $value) }}
+{{- else if kindIs "invalid" $value }}{{/* null removes a setting */}}
+{{- else if hasKey $flags $name }}
+{{- fail (printf "settings has two values for %s; set the former one to null" $name) }}
+{{- else if kindIs "slice" $value }}
+{{- $_ := set $flags $name (join "," $value) }}
+{{- else }}
+{{- $_ := set $flags $name (ternary $value (toJson $value) (kindIs "string" $value)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The settings are flags, because a node refuses an unknown flag but not an unknown variable. */}}
+{{- define "quorate.flags" -}}
+{{- $flags := dict }}
+{{- include "quorate.addFlags" (list $flags "--" .Values.settings) }}
+{{- range list "node" "data" "cluster.nodes" "cluster.join" "http.listen" "resp.listen" "raft.listen" "raft.advertise" }}
+{{- if hasKey $flags (print "--" (replace "." "-" .)) }}
+{{- fail (printf "settings must not contain %s, which the chart sets for each pod" .) }}
+{{- end }}
+{{- end }}
+{{- if eq (get $flags "--tls-clients") "required" }}
+{{- fail "tls.clients = required is not supported, because the probes, load balancers and jobs of the chart have no client certificates" }}
+{{- end }}
+{{- range $name, $value := $flags }}
+- {{ printf "%s=%s" $name $value | quote }}
+{{- end }}
 {{- end }}

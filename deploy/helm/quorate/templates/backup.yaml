@@ -1,9 +1,53 @@
 {{- /* SPDX-License-Identifier: Apache-2.0 */ -}}
+{{- /* The template of a pod that mounts the backups. Arguments: the root context, the component,
+       the resources and a shell script. */}}
+{{- define "quorate.backupPod" -}}
+{{- $root := first . -}}
+metadata: {{ include "quorate.podMetadata" (slice . 0 2) }}
+spec:
+  {{- include "quorate.pod" $root | nindent 2 }}
+  restartPolicy: Never
+  containers:
+    - name: {{ index . 1 }}
+      image: {{ include "quorate.image" $root | quote }}
+      {{- include "quorate.container" $root | nindent 6 }}
+      command: ["/bin/sh", "-ec"]
+      args: [{{ last . | quote }}]
+      env:
+        {{- include "quorate.clientEnv" (list $root (include "quorate.rootSecret" $root)) | nindent 8 }}
+      volumeMounts:
+        - {name: tls, mountPath: /tls, readOnly: true}
+        - {name: backup, mountPath: /backup}
+        - {name: tmp, mountPath: /var/tmp}
+      resources: {{ index . 2 | toJson }}
+  volumes:
+    {{- include "quorate.clientVolume" $root | nindent 4 }}
+    - {name: backup, persistentVolumeClaim: {claimName: {{ $root.Release.Name }}-backup}}
+    - {name: tmp, emptyDir: {}}
+{{- end }}
+
+{{- define "quorate.backupScript" -}}
+file=/backup/quorate-$(date +%a).qb
+quorate backup "$file"
+quorate backup verify "$file"
+{{- end }}
+
+{{- /* There is no default file, because the newest one may be a backup of the damage. */}}
+{{- define "quorate.restoreScript" -}}
+if [ ! -f "/backup/$FILE" ]; then
+  echo "FILE must name one of these backups:"
+  ls -lt /backup
+  exit 2
+fi
+quorate restore "/backup/$FILE" $OPTIONS
+{{- end }}
+
 {{- if .Values.backup.enabled }}
+{{- $name := .Release.Name }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  name: {{ .Release.Name }}-backup
+  name: {{ $name }}-backup
   annotations: {helm.sh/resource-policy: keep}
 spec:
   accessModes: [ReadWriteOnce]
@@ -12,10 +56,21 @@ spec:
   {{- end }}
   resources: {requests: {storage: {{ .Values.backup.size }}}}
 ---
+# Many storage classes bind a claim only for its first pod, and 'helm install --wait' waits for that.
+# This job writes no backup, which after a reinstallation would replace a good one with an empty one.
+{{- $pod := include "quorate.backupPod" (list . "backup" .Values.backup.resources "test -w /backup") }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-bind-{{ sha256sum $pod | trunc 4 }}  # the template of a job cannot be changed
+spec:
+  template:
+    {{- $pod | nindent 4 }}
+---
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: {{ .Release.Name }}-backup
+  name: {{ $name }}-backup
 spec:
   schedule: {{ quote .Values.backup.schedule }}
   concurrencyPolicy: Forbid
@@ -23,28 +78,19 @@ spec:
     spec:
       backoffLimit: 3
       template:
-        metadata:
-          labels: {{ include "quorate.labels" (list . "backup") | fromYaml | toJson }}
-        spec:
-          {{- include "quorate.pod" . | nindent 10 }}
-          restartPolicy: Never
-          containers:
-            - name: backup
-              image: {{ include "quorate.image" . | quote }}
-              {{- include "quorate.container" . | nindent 14 }}
-              command: ["/bin/sh", "-ec"]
-              args:
-                - |
-                  file=/backup/quorate-$(date +%a).qb
-                  quorate backup "$file"
-                  quorate backup verify "$file"
-              env:
-                {{- include "quorate.clientEnv" (list . (include "quorate.rootSecret" .)) | nindent 16 }}
-              volumeMounts:
-                - {name: tls, mountPath: /tls, readOnly: true}
-                - {name: backup, mountPath: /backup}
-              resources: {{ toJson .Values.backup.resources }}
-          volumes:
-            {{- include "quorate.clientVolume" . | nindent 12 }}
-            - {name: backup, persistentVolumeClaim: {claimName: {{ .Release.Name }}-backup}}
+        {{- include "quorate.backupPod" (list . "backup" .Values.backup.resources (include "quorate.backupScript" .)) | nindent 8 }}
+---
+# This is only the template for 'kubectl create job --from'; see docs/guide/kubernetes.md.
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $name }}-restore
+spec:
+  suspend: true
+  schedule: "0 0 1 1 *"
+  jobTemplate:
+    spec:
+      backoffLimit: 0
+      template:
+        {{- include "quorate.backupPod" (list . "restore" .Values.backup.restoreResources (include "quorate.restoreScript" .)) | nindent 8 }}
 {{- end }}

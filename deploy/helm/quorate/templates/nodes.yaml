@@ -3,7 +3,7 @@
 {{- fail "replicas must be at least 3" }}
 {{- end }}
 {{- $name := .Release.Name }}
-{{- $labels := include "quorate.labels" (list . "node") | fromYaml | toJson }}
+{{- $labels := include "quorate.labels" (list . "node") }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,10 +20,22 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}  # for clients: any ready node
+  name: {{ $name }}  # for clients
+  annotations: {{ toJson .Values.service.annotations }}
 spec:
+  type: {{ .Values.service.type }}
+  {{- if ne .Values.service.type "ClusterIP" }}
+  externalTrafficPolicy: Local  # keeps the address of a client, by which its node is chosen
+  {{- end }}
+  {{- if .Values.balancer.enabled }}
+  internalTrafficPolicy: Local
+  sessionAffinity: None
+  selector: {{ include "quorate.labels" (list . "balancer") }}
+  {{- else }}
+  internalTrafficPolicy: Cluster
   sessionAffinity: ClientIP  # the connections of a Celery worker must fail together
   selector: {{ $labels }}
+  {{- end }}
   ports:
     - {name: http, port: 8001}
     - {name: resp, port: 7001}
@@ -53,8 +65,7 @@ spec:
   podManagementPolicy: Parallel  # a node is ready only when a majority is up
   selector: {matchLabels: {{ $labels }}}
   template:
-    metadata:
-      labels: {{ $labels }}
+    metadata: {{ include "quorate.podMetadata" (list . "node") }}
     spec:
       {{- include "quorate.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: 30
@@ -74,29 +85,12 @@ spec:
         - name: quorate
           image: {{ include "quorate.image" . | quote }}
           {{- include "quorate.container" . | nindent 10 }}
-          command: ["/bin/sh", "-ec"]
+          {{- include "quorate.membership" . | nindent 10 }}
           args:
-            - |
-              # A node's number is the ordinal of its pod plus one.
-              export QUORATE_NODE=$(( ${HOSTNAME##*-} + 1 ))
-              domain={{ include "quorate.domain" . }}
-              me=$HOSTNAME.$domain
-              export QUORATE_RAFT_ADVERTISE=$me:9001 QUORATE_HTTP_ADVERTISE=$me:8001
-              export QUORATE_RESP_ADVERTISE=$me:7001
-              if [ "$QUORATE_NODE" -le 3 ]; then
-                nodes=
-                for n in 0 1 2; do
-                  host={{ $name }}-$n.$domain
-                  nodes=$nodes${nodes:+,}$(( n + 1 ))=$host:9001,http=$host:8001
-                done
-                export QUORATE_CLUSTER_NODES=$nodes
-              else
-                export QUORATE_CLUSTER_JOIN={{ include "quorate.addresses" (list . 8001) }}
-              fi
-              # The files of a secret are readable by the group, but the token file must be private.
-              (umask 077 && cat /root-token/token >/private/root.token)
-              exec quorate server
+            - start-node
+            {{- include "quorate.flags" . | trim | nindent 12 }}
           env:
+            {{- include "quorate.membershipEnv" . | nindent 12 }}
             # Kubernetes 1.35 copies this label from the node to the pod. In older versions it is
             # empty, unless you enable the feature gate PodTopologyLabelsAdmission (1.33).
             - name: QUORATE_ZONE
@@ -112,12 +106,9 @@ spec:
             - {name: QUORATE_TLS_KEY, value: /tls/tls.key}
             - {name: QUORATE_ACCESS_CONTROL, value: "true"}
             - {name: QUORATE_ACCESS_ROOT_TOKEN_FILE, value: /private/root.token}
-            {{- $defaults := dict "consensus.preset" "production" }}
+            - {name: QUORATE_CONSENSUS_PRESET, value: production}
             {{- if not .Values.tls.hosts }}
-            {{- $_ := set $defaults "resp.load_balancer" (printf "%s.%s.svc:7001" $name .Release.Namespace) }}
-            {{- end }}
-            {{- range $key, $value := mergeOverwrite $defaults .Values.settings }}
-            - {name: QUORATE_{{ $key | upper | replace "." "_" }}, value: {{ toJson $value | trimAll "\"" | quote }}}
+            - {name: QUORATE_RESP_LOAD_BALANCER, value: "{{ $name }}.{{ .Release.Namespace }}.svc:7001"}
             {{- end }}
           ports:
             - {name: http, containerPort: 8001}
@@ -128,6 +119,10 @@ spec:
             - {name: tls, mountPath: /tls, readOnly: true}
             - {name: root-token, mountPath: /root-token, readOnly: true}
             - {name: private, mountPath: /private}
+            - {name: tmp, mountPath: /var/tmp}  # for 'quorate restore -'
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
           # Each probe needs a TLS handshake, for which the default timeout of 1 s is too short on a
           # busy node. A restart would only add to the load, so the liveness probe is the most patient.
           # A node opens its port only after loading its data. This probe allows 30 minutes for that.
@@ -154,6 +149,10 @@ spec:
         - {name: tls, secret: {secretName: {{ include "quorate.tlsSecret" . }}}}
         - {name: root-token, secret: {secretName: {{ include "quorate.rootSecret" . }}}}
         - {name: private, emptyDir: {medium: Memory, sizeLimit: 1Mi}}
+        - {name: tmp, emptyDir: {}}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
@@ -163,20 +162,23 @@ spec:
         {{- end }}
         resources: {requests: {storage: {{ .Values.storage.size }}}}
 {{- if .Values.networkPolicy.enabled }}
+{{- $release := omit (fromJson $labels) "app.kubernetes.io/component" | toJson }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}
 spec:
-  podSelector: {matchLabels: {{ $labels }}}
+  podSelector:
+    matchLabels: {{ $release }}
+    matchExpressions: [{key: app.kubernetes.io/component, operator: In, values: [node, balancer]}]
   policyTypes: [Ingress]
   ingress:
     - from:
         - podSelector: {matchLabels: {{ $labels }}}
     - ports: [{port: 7001}, {port: 8001}]
       from:
-        - podSelector: {matchLabels: {{ omit (fromJson $labels) "app.kubernetes.io/component" | toJson }}}
+        - podSelector: {matchLabels: {{ $release }}}
         {{- range .Values.networkPolicy.clients }}
         - {{ toJson . }}
         {{- end }}

@@ -4,7 +4,7 @@
 {{- $name := .Release.Name }}
 {{- $namespace := .Release.Namespace }}
 {{- if not .Values.tls.existingSecret }}
-{{- $nodesMax := 9 }}
+{{- $nodesMax := int (include "quorate.nodesMax" .) }}
 {{- if gt (int .Values.replicas) $nodesMax }}
 {{- fail "the generated certificate covers 9 nodes; for more, set tls.existingSecret" }}
 {{- end }}
@@ -14,8 +14,11 @@
 {{- $authority = dict "tls.crt" (b64enc $made.Cert) "tls.key" (b64enc $made.Key) }}
 {{- end }}
 {{- $hosts := list "localhost" $name (printf "%s.%s" $name $namespace) (printf "%s.%s.svc" $name $namespace) (printf "%s.%s.svc.cluster.local" $name $namespace) (printf "*.%s" (include "quorate.domain" .)) }}
-{{- range until $nodesMax }}
-{{- $hosts = append $hosts (printf "node-%d" (add1 .)) }}
+{{- /* Pod 3 runs node 4, 104, 204 and so on. A certificate for node 4 also covers node 1004. */}}
+{{- range $ordinal := until $nodesMax }}
+{{- range untilStep (int (add1 $ordinal)) 1000 100 }}
+{{- $hosts = append $hosts (printf "node-%d" .) }}
+{{- end }}
 {{- end }}
 {{- $hosts = concat $hosts .Values.tls.hosts }}
 {{- /* The certificate is issued again if its names or its CA have changed. */}}

@@ -1,9 +1,13 @@
 {{- /* SPDX-License-Identifier: Apache-2.0 */ -}}
+{{- /* Helm renders this file first. */}}
+{{- if not .Values.balancer }}
+{{- fail "--reuse-values hides the new values of this chart; use --reset-then-reuse-values" }}
+{{- end }}
 {{- $commands := dict "task" (list "worker" "--dir" "/data") "stream" (list "stream" "worker" "--cluster" (include "quorate.addresses" (list . 7001))) }}
 {{- range $kind, $command := $commands }}
 {{- $values := get $.Values (printf "%sWorkers" $kind) }}
 {{- if $values.replicas }}
-{{- $labels := include "quorate.labels" (list $ (printf "%s-worker" $kind)) | fromYaml | toJson }}
+{{- $component := list $ (printf "%s-worker" $kind) }}
 {{- $token := required (printf "%sWorkers.tokenSecret must name a secret with the token of the workers" $kind) $values.tokenSecret }}
 ---
 apiVersion: apps/v1
@@ -12,10 +16,9 @@ metadata:
   name: {{ $.Release.Name }}-{{ $kind }}-workers
 spec:
   replicas: {{ $values.replicas }}
-  selector: {matchLabels: {{ $labels }}}
+  selector: {matchLabels: {{ include "quorate.labels" $component }}}
   template:
-    metadata:
-      labels: {{ $labels }}
+    metadata: {{ include "quorate.podMetadata" $component }}
     spec:
       {{- include "quorate.pod" $ | nindent 6 }}
       terminationGracePeriodSeconds: {{ $values.terminationGracePeriodSeconds }}
