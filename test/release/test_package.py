@@ -19,6 +19,7 @@ import urllib.request
 
 import pytest
 import redis
+import yaml
 
 import kafka_server
 from cluster import BINARY
