@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Repeats the comparisons of the README. Then it writes
-bench/results.json, the figures in the README and in docs/operations/performance.md, and a plot.
+bench/results.json, the figures in the README and in docs/reports/performance.md, and a plot.
 Commit all four. The machine should be idle.
 """
 import argparse
@@ -24,7 +24,7 @@ import peers
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
 RESULTS, README = ROOT / "bench/results.json", ROOT / "README.md"
-PAGE = ROOT / "docs/operations/performance.md"
+PAGE = ROOT / "docs/reports/performance.md"
 PLOT = ROOT / "docs/images/comparisons.svg"
 TABLE = re.compile(r"(?<=<!-- \./dev bench results writes this -->\n).*?(?=<!-- end -->)", re.S)
 VALKEY = f"Valkey {peers.VERSIONS['valkey']} with two replicas"

@@ -3,8 +3,8 @@
 // simulate a round-trip time R between regions.
 //
 // For R above 70 ms, each measurement has a target value that is computed from R. Up to 70 ms there
-// are no targets; docs/originals.md compares those results with the published ones of another
-// system. Traffic between a client and its node is not delayed.
+// are no targets; docs/reports/originals.md compares those results with the published ones of
+// another system. Traffic between a client and its node is not delayed.
 #include <algorithm>
 #include <atomic>
 #include <thread>

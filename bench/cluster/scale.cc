@@ -215,7 +215,7 @@ std::string cost_note(const ScalingResult& result) {
   return note;
 }
 
-// Measures each cluster size, and checks the capacity formula of docs/guide/capacity.md. The
+// Measures each cluster size, and checks the capacity formula of docs/reference/capacity.md. The
 // formula needs the CPU time of one SET, which comes from a separate measurement with 3 nodes.
 void measure_sizes(Report& report, const Arguments& arguments, const std::string& directory) {
   using Sizes = std::vector<uint32_t>;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench services: measures locks, queues and the cache over HTTP, on 1 to 9 nodes. The workloads
-// are those published for the synchronization system with the MESI cache (docs/originals.md).
-// Clients connect to any node, as they would behind a load balancer.
+// are those published for the synchronization system with the MESI cache
+// (docs/reports/originals.md). Clients connect to any node, as they would behind a load balancer.
 //
 // Each service is saturated to measure its maximum throughput. Its latency is measured at the rate
 // that the original has published, because the latency of a saturated closed loop only reflects the

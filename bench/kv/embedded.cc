@@ -4,7 +4,7 @@
 //
 // Each cluster size is measured with and without syncing the log. The report includes the latency
 // of one sync, which is the lower bound for a synced write, and the rates of many concurrent
-// callers. docs/originals.md compares the results with published ones.
+// callers. docs/reports/originals.md compares the results with published ones.
 #include <algorithm>
 #include <chrono>
 #include <ctime>

@@ -26,8 +26,8 @@ from usage import cpu_seconds, resident  # noqa: E402
 
 WORDS = [b"red", b"green", b"yellow", b"purple", b"orange", b"silver", b"black", b"white"]
 SETTLED_SECONDS = 3
-# docs/guide/sizing.md promises this for a million keys. The ratio to Redis has no limit, because it
-# depends on how long before the crash each server happened to take a snapshot.
+# docs/reference/sizing.md promises this for a million keys. The ratio to Redis has no limit,
+# because it depends on how long before the crash each server happened to take a snapshot.
 REPLAY_SECONDS_MAX = 10
 
 

@@ -135,7 +135,7 @@ def publish(measured):
     page.README.write_text(page.readme_of(results))
     plots.draw_all(page.figures_of(results), ROOT / "docs/images")
     print(f"Wrote {page.PAGE.relative_to(ROOT)}. Check that the verdicts of its overview, of "
-          "docs/originals.md and of README.md still hold.")
+          "docs/reports/originals.md and of README.md still hold.")
 
 
 def main():

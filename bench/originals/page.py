@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes the tables of docs/originals-details.md, each between <!-- NAME --> and <!-- end -->,
-and the summary of these results in the README."""
+"""Writes the tables of docs/reports/originals-details.md, each between <!-- NAME --> and
+<!-- end -->, and the summary of these results in the README."""
 import math
 import pathlib
 import re
@@ -9,7 +9,7 @@ import textwrap
 from published import HEADLINES, README_LOSSES, README_ROWS, TABLES
 
 RESULTS = pathlib.Path(__file__).resolve().with_name("results.json")
-PAGE = RESULTS.parents[2] / "docs/originals-details.md"
+PAGE = RESULTS.parents[2] / "docs/reports/originals-details.md"
 BLOCK = re.compile(r"<!-- ([\w-]+) -->\n.*?<!-- end -->", re.S)
 README = RESULTS.parents[2] / "README.md"
 SUMMARY = re.compile(r"(?<=<!-- \./dev bench originals writes this -->\n).*?(?=<!-- end -->)", re.S)

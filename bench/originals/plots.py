@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Draws the plots of docs/originals-details.md from the rows of its tables."""
+"""Draws the plots of docs/reports/originals-details.md from the rows of its tables."""
 from matplotlib import ticker
 from matplotlib.figure import Figure
 

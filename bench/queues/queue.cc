@@ -27,7 +27,7 @@ constexpr uint32_t kP50Ppm = 500'000;
 constexpr uint32_t kP99Ppm = 990'000;
 
 // The producers and consumers of a load as coroutines, which share one C++ client and use it as
-// docs/guide/cpp-client.md shows.
+// docs/reference/cpp-client.md shows.
 class ClientQueueLoad {
  public:
   QueueLoadResult run(const QuorateStore& store, const QueueLoadOptions& options) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench redundancy: measures the task service as a coordinator of distributed tests, at several
-// cluster sizes. docs/originals.md compares the results with those of another coordinator, and the
-// clients use HTTP endpoints that are compatible with that system. A result's ID has three parts:
-// the kind of measurement (such as "batch"), the number of nodes, and a name.
+// cluster sizes. docs/reports/originals.md compares the results with those of another coordinator,
+// and the clients use HTTP endpoints that are compatible with that system. A result's ID has three
+// parts: the kind of measurement (such as "batch"), the number of nodes, and a name.
 #include <algorithm>
 #include <cmath>
 #include <map>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The calls of a Client that use KV.* commands (docs/guide/redis.md): versions and conditions,
+// The calls of a Client that use KV.* commands (docs/reference/redis.md): versions and conditions,
 // batches, scans and indexes.
 #include "clients/cpp/command.h"
 #include "clients/cpp/core.h"

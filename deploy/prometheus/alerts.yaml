@@ -44,21 +44,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} groups would lose their majority if {{ $labels.zone }} {{ $labels.host }} failed"
-          action: "quorate cluster status lists them. A cluster needs three zones, or three hosts, to survive the loss of one; see docs/guide/regions.md."
+          action: "quorate cluster status lists them. A cluster needs three zones, or three hosts, to survive the loss of one; see docs/reference/regions.md."
       - alert: QuorateLeaseTooShort
         expr: quorate_node_lease_too_short == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The leader lease of {{ $labels.instance }} is too short for the round-trip time to the other nodes"
-          action: "Reads are slow, and caches have no hits. Set consensus.preset to continent or global; see docs/guide/regions.md."
+          action: "Reads are slow, and caches have no hits. Set consensus.preset to continent or global; see docs/reference/regions.md."
       - alert: QuorateNodeBusy
         expr: rate(quorate_node_busy_seconds_total[5m]) > 0.8
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is busy more than 80 % of the time"
-          action: "Add processes or machines, and spread the load over more groups; see docs/guide/capacity.md."
+          action: "Add processes or machines, and spread the load over more groups; see docs/reference/capacity.md."
       - alert: QuorateHighErrorRate
         expr: |
           ((sum(rate(quorate_http_requests_total{status="5xx",route!~"GET /(readyz|healthz)"}[5m])) or vector(0))
@@ -75,7 +75,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Redis commands on {{ $labels.instance }} fail with TOOLARGE, and so will their retries"
-          action: "The client's error names the limit, and failed_calls in INFO commandstats shows the command; see docs/guide/redis.md#large-data."
+          action: "The client's error names the limit, and failed_calls in INFO commandstats shows the command; see docs/reference/redis.md#large-data."
       - alert: QuorateSlowWrites
         expr: |
           histogram_quantile(0.95, sum by (le, instance)
@@ -132,7 +132,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within three days, or has expired"
-          action: "After the expiry, no client and no other node can connect. See 'Renewing a certificate' in docs/guide/security.md."
+          action: "After the expiry, no client and no other node can connect. See 'Renewing a certificate' in docs/reference/security.md."
       - alert: QuorateClockSkew
         expr: abs(quorate_node_clock_offset_seconds) > 5 or quorate_node_clock_skewed == 1
         for: 1m
@@ -244,7 +244,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The data on {{ $labels.instance }} that can be neither evicted nor spilled has reached 80 % of the memory limit"
-          action: "quorate_service_bytes shows which service has grown. Delete data, or raise the limit; see docs/guide/sizing.md."
+          action: "quorate_service_bytes shows which service has grown. Delete data, or raise the limit; see docs/reference/sizing.md."
       - alert: QuorateMemoryFull
         expr: quorate_state_bytes - quorate_state_evictable_bytes - (quorate_state_spillable_bytes or 0 * quorate_state_bytes) >= 0.875 * quorate_state_max_bytes
         labels: {severity: critical}
@@ -256,7 +256,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is moving values from memory to disk"
-          action: "The data has outgrown the memory, usually because a job backlog grows. Check that the workers are running. Nothing is lost, but reading those values is slower; see docs/guide/sizing.md."
+          action: "The data has outgrown the memory, usually because a job backlog grows. Check that the workers are running. Nothing is lost, but reading those values is slower; see docs/reference/sizing.md."
       - alert: QuorateSpillHigh
         expr: quorate_state_spilled_bytes > 0.8 * quorate_state_spilled_max_bytes
         labels: {severity: critical}
@@ -269,7 +269,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is slowing writers down, because snapshots cannot keep up with the log"
-          action: "Look for a slow disk or a busy processor on the nodes of its groups, or write less; see docs/guide/sizing.md."
+          action: "Look for a slow disk or a busy processor on the nodes of its groups, or write less; see docs/reference/sizing.md."
       - alert: QuorateDiskLow
         expr: quorate_disk_free_bytes < 1e9 + quorate_state_bytes + (quorate_state_spilled_bytes or 0 * quorate_state_bytes) or quorate_disk_free_bytes < 0.1 * quorate_disk_bytes
         for: 1m
@@ -282,7 +282,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses writes that add data, because its disk is nearly full"
-          action: "Delete keys, or enlarge the disk. Reads, deletions and backups still work: docs/guide/sizing.md."
+          action: "Delete keys, or enlarge the disk. Reads, deletions and backups still work: docs/reference/sizing.md."
       - alert: QuorateQueueBacklog
         expr: sum(quorate_queue_waiting_messages) > 100000 and deriv(sum(quorate_queue_waiting_messages)[15m:1m]) > 0
         for: 15m

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Counts the round trips between nodes that common patterns of Redis clients take. The page
-// docs/guide/regions.md has the same table.
+// docs/reference/regions.md has the same table.
 #include <gtest/gtest.h>
 
 #include "programs/sim/workloads/redis_connection.h"

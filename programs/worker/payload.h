@@ -5,8 +5,8 @@
 //   {"command": "make check 2>&1 | tail", "folder": "/src", "environment": {"CC": "clang"}}
 //
 // The fields in these examples are public: any client may submit such tasks
-// (docs/guide/workers.md). The other fields describe the tests of `quorate test`, so that a worker
-// applies the same rules as a local run.
+// (docs/reference/workers.md). The other fields describe the tests of `quorate test`, so that a
+// worker applies the same rules as a local run.
 //
 // RunPayload holds the settings that are common to all tasks of a run. The cluster sends it once
 // per run in each response that leases tasks, instead of repeating it in every payload.

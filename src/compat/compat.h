@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The HTTP routes of the five systems that Quorate replaces (docs/guide/switching.md).
+// The HTTP routes of the five systems that Quorate replaces (docs/reference/switching.md).
 //
 // Each system has one file. A route translates its request to the public verbs, which check the
 // caller's rights, and their result to the fields that the system's clients read. It keeps no

@@ -3,8 +3,8 @@
 // the file, the environment (QUORATE_HTTP_LISTEN), and flags (--http-listen).
 //
 // One table (config_keys()) lists each setting with its default, its help text and its parser.
-// Environment variables, flags, `quorate config` and docs/guide/config.md are all derived from it.
-// The error for an invalid value says where the value came from, and the error for an unknown
+// Environment variables, flags, `quorate config` and docs/reference/config.md are all derived from
+// it. The error for an invalid value says where the value came from, and the error for an unknown
 // setting suggests the closest name.
 #pragma once
 
@@ -196,7 +196,7 @@ struct ConfigSources {
 // Returns the effective configuration in the syntax of the file. Loading that text gives the same
 // configuration.
 [[nodiscard]] std::string show_config(const ConfigSources& sources);
-// Returns all settings as the Markdown table that docs/guide/config.md shows.
+// Returns all settings as the Markdown table that docs/reference/config.md shows.
 [[nodiscard]] std::string config_table();
 
 }  // namespace quorate::server

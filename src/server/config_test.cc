@@ -330,10 +330,10 @@ TEST(config, every_setting_accepts_its_own_default) {
 }
 
 TEST(config, the_guide_shows_the_table_of_keys) {
-  std::ifstream file(testing::repository_path("docs/guide/config.md"));
+  std::ifstream file(testing::repository_path("docs/reference/config.md"));
   const std::string page{std::istreambuf_iterator<char>(file), std::istreambuf_iterator<char>()};
   EXPECT_NE(page.find(config_table()), std::string::npos)
-      << "put what 'quorate config keys' prints into docs/guide/config.md";
+      << "put what 'quorate config keys' prints into docs/reference/config.md";
 }
 
 class FixedClock final : public env::Clock {

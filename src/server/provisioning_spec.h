@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The declaration file: keyspaces and users that a node creates or updates after it has started
-// (docs/guide/redis-applications.md).
+// (docs/reference/redis-applications.md).
 //
 // Every node may apply the same file at the same time. Each step is idempotent, and a step that
 // loses a race is repeated. Nothing is ever deleted.

@@ -27,7 +27,7 @@ def test_a_backup_is_encrypted_uploaded_and_restored(directory, tmp_path):
         return subprocess.run(["bash", "-eo", "pipefail", "-c", script], cwd=tmp_path, timeout=300,
                               env={**environment, "QUORATE_NODES": nodes_of(cluster)}, check=False)
 
-    guide = (ROOT / "docs/guide/backup.md").read_text()
+    guide = (ROOT / "docs/reference/backup.md").read_text()
     upload, check, download = re.findall(r"^.*rclone r?cat .*$", guide, re.M)
     with minio, Cluster(f"{directory}/source") as source, http_to(source.start()) as http:
         for number in range(24):  # enough for an upload in several parts

@@ -231,7 +231,7 @@ def tried(client):
 
 @pytest.mark.soak
 def test_a_bulk_loader_delays_other_writers_by_half_a_second_at_most(steady):
-    """Also prints the constants of docs/guide/sizing.md."""
+    """Also prints the constants of docs/reference/sizing.md."""
     node, keys, value = steady.leader(), 900_000, b"v" * 200
     load = b"".join(
         b"*2001\r\n$4\r\nMSET\r\n" + b"".join(b"$9\r\n{a}%06d\r\n$200\r\n%s\r\n" % (key, value)

@@ -3,11 +3,14 @@
 
 The C++ examples are compiled by the ctest test examples.guide.
 """
+import concurrent.futures
+import re
 import sys
 import threading
 
 import pytest
 
+import page_checker
 from cluster import STEADY, Cluster
 from guide import ROOT, at, blocks, run_commands
 from workers import Fleet
@@ -15,6 +18,44 @@ from workers import Fleet
 sys.path.insert(0, str(ROOT / "clients/python"))
 
 import quorate  # noqa: E402  (the path must be set first)
+
+CHECKS = {str(page.relative_to(ROOT)): found[1]
+          for page in sorted([ROOT / "README.md", *ROOT.glob("docs/*/*.md")])
+          if (found := re.search(r"^<!-- check: (\S+) -->$", page.read_text(), re.M))}
+# Pages mostly wait, for leases and elections, so the gate runs several at a time.
+PAGES_AT_A_TIME = 4
+SMALL_NODES = {"QUORATE_STORAGE_SEGMENT_BYTES": "1MiB"}
+
+
+def pages_checked_in(place):
+    return [page for page, check in CHECKS.items() if check == place]
+
+
+def first_failure(page, folder):
+    return next(page_checker.failures_of(ROOT / page, folder, SMALL_NODES), None)
+
+
+@pytest.fixture(scope="module")
+def gate_results(request, tmp_path_factory):
+    """Starts all pages of the gate that were selected."""
+    pages = [item.callspec.params["page"] for item in request.session.items
+             if "gate_results" in item.fixturenames]
+    with concurrent.futures.ThreadPoolExecutor(PAGES_AT_A_TIME) as pool:
+        yield {page: pool.submit(first_failure, page, tmp_path_factory.mktemp("page"))
+               for page in pages}
+
+
+@pytest.mark.parametrize("page", pages_checked_in("gate"))
+def test_a_page_shows_the_real_output_of_its_commands(own_network, gate_results, page):
+    if failure := gate_results[page].result():
+        pytest.fail(failure, pytrace=False)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("page", pages_checked_in("soak"))
+def test_a_page_that_needs_more_than_a_cluster_shows_the_real_output(own_network, tmp_path, page):
+    if failure := first_failure(page, tmp_path):
+        pytest.fail(failure, pytrace=False)
 
 
 @pytest.fixture(scope="module")
@@ -28,7 +69,7 @@ def shared(tmp_path_factory):
 # machines or never finish are marked as text.
 @pytest.mark.parametrize("page", ["backup", "cache", "cli", "cluster", "http", "kv", "locks",
                                   "observability", "queues", "redis", "../operations/failures",
-                                  "../originals-details", "switching", "volatile"])
+                                  "../reports/originals-details", "switching", "volatile"])
 def test_every_command_of_the_guide_works(shared, tmp_path, page):
     (tmp_path / "backup.sh").write_text("#!/bin/sh\necho backed up under $QUORATE_LOCK_TOKEN\n")
     (tmp_path / "backup.sh").chmod(0o700)
@@ -37,7 +78,7 @@ def test_every_command_of_the_guide_works(shared, tmp_path, page):
         assert shown in said
 
 
-SHOWN = {"../originals-details": ["LEADER UPTIME", '"job_id":'],
+SHOWN = {"../reports/originals-details": ["LEADER UPTIME", '"job_id":'],
          "switching": ["denied_conflict", '"unlocked"'],
          "cache": ["blue"],
          "locks": ["backed up under ", '"granted":true', '"left":0'],

@@ -55,7 +55,7 @@ def numbers_in(text):
 
 
 def test_each_documented_limit_matches_the_code():
-    page = (ROOT / "docs/guide/redis.md").read_text()
+    page = (ROOT / "docs/reference/redis.md").read_text()
     table = page.split("| resource | limit | when exceeded |\n|---|---|---|\n")[1].split("\n\n")[0]
     rows = [line.strip("| ").split(" | ") for line in table.splitlines()]
     assert len(rows) == len(ROWS)

@@ -217,7 +217,7 @@ def test_messages_notifications_invalidations_and_pops_stay_in_their_keyspace(lo
 # ---- the declaration file ------------------------------------------------------------------------
 
 def test_declared_keyspaces_and_users_follow_the_configuration_file(tmp_path):
-    page = (ROOT / "docs/guide/redis-applications.md").read_text()
+    page = (ROOT / "docs/reference/redis-applications.md").read_text()
     text = re.search(r"```toml\n(.*?)```", page, re.DOTALL)[1]
     text = text.replace("/etc/quorate/jobs.password", private(tmp_path / "jobs", "first one\n"))
     with guarded(tmp_path, text, 1) as cluster:

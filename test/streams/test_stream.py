@@ -162,7 +162,7 @@ def test_errors_give_their_position_in_the_script(tmp_path):
 
 @pytest.mark.parametrize("name", ["streams", "streams-sources", "streams-python"])
 def test_the_output_in_the_guide_matches_the_real_output(tmp_path, name):
-    page = (ROOT / f"docs/guide/{name}.md").read_text()
+    page = (ROOT / f"docs/reference/{name}.md").read_text()
     examples = re.findall(r"^```\n((?:(?!^```).)*)^```\n```json\n(.*?)^```", page, re.M | re.S)
     assert len(examples) >= 2
     (tmp_path / "quorate").symlink_to(BINARY)

@@ -91,7 +91,7 @@ def test_the_guide_decodes_avro_with_the_schemas_of_a_registry(tmp_path, broker)
         producer.send("orders", b"\0" + number.to_bytes(4, "big") + body.getvalue())
     producer.send("orders", b"{}")
     producer.flush()
-    guide = (ROOT / "docs/guide/streams-sources.md").read_text()
+    guide = (ROOT / "docs/reference/streams-sources.md").read_text()
     program, = [one for one in re.findall(r"```python\n(.*?)```", guide, re.S) if "avro" in one]
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Registry) as registry:
         threading.Thread(target=registry.serve_forever, daemon=True).start()

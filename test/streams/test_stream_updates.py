@@ -231,7 +231,7 @@ def test_state_that_expires_stays_within_a_small_limit(tmp_path):
 
 
 def test_each_query_form_behaves_as_the_guide_says(tmp_path):
-    page = (pathlib.Path(__file__).resolve().parents[2] / "docs/guide/streams.md").read_text()
+    page = (pathlib.Path(__file__).resolve().parents[2] / "docs/reference/streams.md").read_text()
     forms = re.findall(r"^\| .* \| `(.*)` \| (\w+) \|$", page[page.index("| form |"):], re.M)
     assert len(forms) > 30
     script = "CREATE TABLE countries AS SELECT 'se' AS country;" + "".join(

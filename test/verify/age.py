@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """./dev verify age: the costs of a cluster must depend on its live data, and not on its history.
 
-docs/verify.md explains the method. The exit code is 1 if a cost has grown.
+docs/reports/verify.md explains the method. The exit code is 1 if a cost has grown.
 """
 import argparse
 import dataclasses
@@ -83,7 +83,8 @@ def parse_arguments():
     parser.add_argument("--merge", type=pathlib.Path, metavar="DIRECTORY", default=[],
                         action="append",
                         help="take the results of the other kinds from earlier runs")
-    parser.add_argument("--publish", action="store_true", help="also write into docs/verify.md")
+    parser.add_argument("--publish", action="store_true",
+                        help="also write into docs/reports/verify.md")
     arguments = parser.parse_args()
     if unknown := set(arguments.kinds) - {kind.name for kind in KINDS}:
         parser.error(f"unknown kinds: {', '.join(sorted(unknown))}")
@@ -126,7 +127,7 @@ def main():
     plot(comparisons, results / "age.svg")
     if arguments.publish:
         plot(comparisons, ROOT / "docs/images/age.svg")
-        replace_section(ROOT / "docs/verify.md", BEGIN,
+        replace_section(ROOT / "docs/reports/verify.md", BEGIN,
                         report_text(comparisons, commands, "images/age.svg"))
     return int(any(each.fails for each in comparisons))
 

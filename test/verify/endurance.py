@@ -2,7 +2,8 @@
 """Runs one cluster for a long time under applications and faults, and writes a report with a plot.
 
 It needs root. The exit code is 1 if a write is lost, if a process ends or a workload stalls, if the
-archive does not restore, or if memory, disk or descriptors grow. docs/verify.md has the method.
+archive does not restore, or if memory, disk or descriptors grow.
+docs/reports/verify.md has the method.
 """
 import argparse
 import hashlib
@@ -84,7 +85,7 @@ def parse_arguments():
                         default=ROOT / "build/endurance" / time.strftime("%Y%m%d-%H%M%S"),
                         help="the directory for logs and results (a new one in build/endurance)")
     parser.add_argument("--publish", action="store_true",
-                        help="also write the report into docs/verify.md")
+                        help="also write the report into docs/reports/verify.md")
     return parser.parse_args()
 
 

@@ -4,7 +4,7 @@ with kills. At the end it upgrades them, finalizes the upgrade, and uses the new
 that, a cluster of both releases executes random Redis commands.
 
 The exit code is 1 if an acknowledged write is lost, if replicas have unequal digests, or if the
-clients had to pause for too long. docs/guide/upgrades.md explains the procedure.
+clients had to pause for too long. docs/reference/upgrades.md explains the procedure.
 """
 import argparse
 import contextlib

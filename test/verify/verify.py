@@ -2,7 +2,7 @@
 """Checks on real processes that no acknowledged write is lost, and writes a report with a plot.
 
 Power cuts and partitions need root. The exit code is 1 if Quorate fails, if a history is undecided,
-or if the control without syncs loses nothing. docs/verify.md explains the method.
+or if the control without syncs loses nothing. docs/reports/verify.md explains the method.
 """
 import argparse
 import collections
@@ -185,7 +185,7 @@ def parse_arguments():
                         help="add to the results in this directory (a new one in build/verify)")
     parser.add_argument("--commit", help="the commit from which QUORATE_BINARY was built (HEAD)")
     parser.add_argument("--publish", action="store_true",
-                        help="also write the report into docs/verify.md")
+                        help="also write the report into docs/reports/verify.md")
     return parser.parse_args()
 
 

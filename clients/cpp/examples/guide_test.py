@@ -17,7 +17,7 @@ WITHIN = 200
 
 def blocks(tree):
     """File, line and text of each block."""
-    for page in sorted((tree / "docs/guide").glob("*.md")):
+    for page in sorted([*tree.glob("docs/guide/*.md"), *tree.glob("docs/reference/*.md")]):
         text = page.read_text()
         for found in BLOCK.finditer(text):
             yield page, text.count("\n", 0, found.start(1)) + 1, found.group(1)

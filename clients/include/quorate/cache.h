@@ -8,7 +8,7 @@
 //
 // get() normally runs on the calling thread if this node has cached the key, or leads it. Any other
 // call goes to the node's thread and blocks until it returns. You can call from any thread except
-// the node's. A Database must outlive its caches. docs/guide/cache.md explains regions.
+// the node's. A Database must outlive its caches. docs/reference/cache.md explains regions.
 #pragma once
 
 #include <cstdint>
@@ -36,7 +36,7 @@ struct CacheEntry {
   uint64_t version = 0;  // grows with each write of the key
 };
 
-// One node's statistics for a cache region. docs/guide/cache.md explains the fields.
+// One node's statistics for a cache region. docs/reference/cache.md explains the fields.
 struct CacheUsage {
   uint64_t node = 0;
   uint64_t entries = 0;

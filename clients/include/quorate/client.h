@@ -170,7 +170,7 @@ class Client {
 
   // ---- any command ----------------------------------------------------------------------------
   // read() and write() send any Redis command that has one key. `key_at` is the index of that key
-  // in `words`, and selects the node. docs/guide/redis.md lists the commands.
+  // in `words`, and selects the node. docs/reference/redis.md lists the commands.
   [[nodiscard]] Pending<Reply> read(const std::vector<std::string>& words, size_t key_at = 1);
   [[nodiscard]] Pending<Reply> write(const std::vector<std::string>& words, size_t key_at = 1,
                                      const Fence* fence = nullptr);

@@ -44,7 +44,7 @@ class Api;
 struct DatabaseOptions {
   std::string directory = "data";
   uint32_t node = 1;
-  // Any settings from docs/guide/config.md, as strings: {"storage.sync", "interval"},
+  // Any settings from docs/reference/config.md, as strings: {"storage.sync", "interval"},
   // {"cluster.nodes", "1=10.0.0.1:9001,2=10.0.0.2:9001,3=10.0.0.3:9001"}. A single node does not
   // listen for other nodes unless "raft.listen" is set.
   std::map<std::string, std::string> settings = {};

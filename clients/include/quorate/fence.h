@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Fence: the fencing token of a lock, as the condition of a write. The write fails if a later
 // holder of the lock, with a larger token, has already written to the same Raft group.
-// docs/guide/locks.md explains the guarantees.
+// docs/reference/locks.md explains the guarantees.
 #pragma once
 
 #include <cstdint>

@@ -12,9 +12,9 @@
 // For a Database, use LockSession::open(database, {}).
 //
 // A process may lose its lock without noticing, for example during a long pause (see
-// docs/guide/locks.md). So every write under a lock should carry the lock's fencing token, and the
-// protected resource should reject tokens older than the newest it has seen. For keys and queues,
-// pass a Fence to get this check.
+// docs/reference/locks.md). So every write under a lock should carry the lock's fencing token, and
+// the protected resource should reject tokens older than the newest it has seen. For keys and
+// queues, pass a Fence to get this check.
 //
 // Calls block, and you can make them from any thread except the event loop thread of an embedded
 // node. A session waits for one lock at a time, so use one session per thread; threads that exclude

@@ -12,7 +12,7 @@
 //   jobs.ack(*taken).wait();
 //
 // A received message is leased to its receiver. Unless the receiver acknowledges the message or
-// extends the lease in time, the message is delivered again: see docs/guide/queues.md.
+// extends the lease in time, the message is delivered again: see docs/reference/queues.md.
 //
 // Calls work like those of a Client (client.h), which must outlive the queue. You can make them
 // from any thread. Concurrent send() calls share one command, and so do concurrent ack() calls.

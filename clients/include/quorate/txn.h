@@ -37,7 +37,7 @@ struct Txn {
     uint64_t number = 0;
     std::string value = {};
   };
-  // Any command on keys from docs/guide/redis.md, such as {"INCRBY", "k", "5"}.
+  // Any command on keys from docs/reference/redis.md, such as {"INCRBY", "k", "5"}.
   using Command = std::vector<std::string>;
 
   std::vector<Compare> compares = {};

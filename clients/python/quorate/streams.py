@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Jobs over streams of events, written in Python (docs/guide/streams-python.md).
+"""Jobs over streams of events, written in Python (docs/reference/streams-python.md).
 
 A job is a graph of nodes, which is compiled to an SQL script. Consecutive Python steps are fused
 into one SQL function. A node that calls Python and has several readers becomes a materialized view,

@@ -42,7 +42,7 @@ storage:
   size: 20Gi
   className: ""   # default: that of the Kubernetes cluster
 
-# Further settings of docs/guide/config.md, for example {memory: {state_max: 1GiB}}.
+# Further settings of docs/reference/config.md, for example {memory: {state_max: 1GiB}}.
 settings: {}
 # Further volumes of the nodes, for example a ConfigMap with the file for the setting `declarations`.
 extraVolumes: []

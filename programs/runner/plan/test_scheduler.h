@@ -3,8 +3,8 @@
 // file also has the functions that select and shard the tests of a plan.
 //
 // Tests without a recorded duration start first, and then the longest ones. This order keeps the
-// total time close to its lower bound (docs/guide/tests.md). Short tests of one GoogleTest program
-// (a "family") share a process to save startup time.
+// total time close to its lower bound (docs/reference/tests.md). Short tests of one GoogleTest
+// program (a "family") share a process to save startup time.
 //
 // A test may start when all its dependencies have finished, its locks are free and enough slots are
 // free. Tests are numbered in the order of add(), and may depend on tests that are added later.

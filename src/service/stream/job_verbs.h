@@ -59,7 +59,7 @@ inline constexpr std::string_view kKeepStatePrefix = "keep:";
 // state unless `from_job` names a job whose state it takes over. A job that continues from its own
 // newest checkpoint need not have ended.
 //
-// A script can do anything that the workers of the pool can do (docs/guide/streams.md), so
+// A script can do anything that the workers of the pool can do (docs/reference/streams.md), so
 // submitting requires the right to write to the pool. It also requires the right to read
 // `from_job`, because the script sees the rows in that job's state.
 struct Submit {
