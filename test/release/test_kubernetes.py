@@ -4,9 +4,10 @@
 ./dev verify kubernetes runs this file. Each test continues where the previous one has ended. A
 client keeps a ledger, and every acknowledged write must survive all later tests.
 """
-import base64
 import contextlib
+import dataclasses
 import json
+import os
 import pathlib
 import re
 import shutil
@@ -17,8 +18,8 @@ import time
 import pytest
 
 from containers import eventually, run
-from guide import ROOT, blocks
 from kubernetes_lab import Lab, obstacle
+from page_checker import ROOT, Shell, blocks_of
 from release_files import ENGINE, PREPARE_QUEUE, packages, use_workers  # noqa: F401 (a fixture)
 
 pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(obstacle()), reason=obstacle())]
@@ -26,6 +27,7 @@ pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(obstacle()), reason=obst
 NODES = "--selector=app.kubernetes.io/component=node"
 ROOT_TOKEN = "--token=@/private/root.token"
 PAUSE_SECONDS_MAX = 15
+GUIDE = list(filter(None, blocks_of((ROOT / "docs/guide/kubernetes.md").read_text())))
 
 
 class Site:
@@ -34,13 +36,13 @@ class Site:
     def __init__(self, lab, chart):
         self.lab, self.chart, self.kubectl = lab, chart, lab.kubectl
         self.ledgers = {}  # the acknowledged numbers of each list
+        self.unused_blocks, self.differences = list(GUIDE), []
+        self.home = lab.folder / "home"
+        self.home.mkdir()
+        shutil.copy(chart, self.home)
 
     def helm(self, *words):
         return run(*self.lab.command("helm", *words))
-
-    def install(self):
-        return self.helm("install", "quorate", self.chart, "--wait", "--timeout=10m",
-                         "--set=image.repository=localhost/quorate,backup.enabled=true")
 
     def upgrade(self, *values):
         self.helm("upgrade", "quorate", self.chart, "--reuse-values",
@@ -49,11 +51,19 @@ class Site:
     def shell(self, script):
         return run(*self.lab.command("bash", "-eo", "pipefail", "-c", script), cwd=self.lab.folder)
 
-    def follow_guide(self, text, backup="quorate-Mon.qb"):
-        """Runs the commands of the guide's block that contains this text."""
-        script, = (block for block in blocks("", "kubernetes") if text in block)
-        script = re.sub(r"quorate-chart-\S+", str(self.chart), script)
-        return self.shell(script.replace("quorate-Mon.qb", backup))
+    def follow_guide(self, text, backup="quorate-Wed.qb"):
+        """Runs the guide's block that contains this text, and returns its last output. An output
+        that differs from the page fails only the last test, so that the others still run."""
+        block, = (steps for steps in GUIDE if any(text in step.command for step in steps))
+        self.unused_blocks = [steps for steps in self.unused_blocks if steps is not block]
+        with Shell(self.home, os.environ, self.lab.command()) as shell:
+            for step in block:
+                command = step.command.replace("registry.example.com", "localhost")
+                command = command.replace("quorate-Wed.qb", backup)
+                if failure := shell.check(dataclasses.replace(step, command=command)):
+                    print(failure)
+                    self.differences.append(failure)
+            return "\n".join(shell.last_output)
 
     def quorate(self, *words):
         return self.kubectl("exec", "quorate-0", "--", "quorate", *words, ROOT_TOKEN)
@@ -79,9 +89,9 @@ class Site:
             "async-timeout", "packaging", "tzdata",  # they need these in our image
             "--constraint", ROOT / "test/redis/redis_programs/requirements.txt")
         shutil.copy(pathlib.Path(__file__).with_name("kubernetes_client.py"), folder)
-        authority = self.lab.get("secret/quorate-tls")["data"]["ca.crt"]
-        (folder / "ca.pem").write_bytes(base64.b64decode(authority))
-        token = self.quorate("token", "create", "shop", "--grant", "writer:kv:").strip()
+        self.follow_guide("token create shop")
+        shutil.copy(self.home / "ca.pem", folder)
+        token = (self.home / "shop.token").read_text().strip()
         url = (f"rediss://default:{token}@quorate.default.svc:7001"
                "?ssl_cert_reqs=required&ssl_ca_certs=/python/ca.pem")
         image = self.pods()[0]["spec"]["containers"][0]["image"]
@@ -136,7 +146,7 @@ def installed(packages, tmp_path_factory):  # noqa: F811
         lab.start().kubectl("label", "namespace", "default",
                             "pod-security.kubernetes.io/enforce=restricted")
         made = Site(lab, next(packages.glob("quorate-chart-*.tgz")))
-        made.install()
+        made.follow_guide("backup.enabled=true")
         made.start_client()
         yield made
 
@@ -263,7 +273,7 @@ def test_the_survivor_of_a_lost_majority_has_the_data(site):
 
 @pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
 def test_the_workers_run_a_task_and_a_stream_job(site):
-    site.follow_guide("taskWorkers.replicas")
+    site.follow_guide("token create workers")
     site.upgrade("taskWorkers.replicas=1", "streamWorkers.args={--python,python3}",
                  "streamWorkers.replicas=1", "streamWorkers.tokenSecret=quorate-workers")
     site.kubectl("rollout", "status", "deployment/quorate-task-workers", "--timeout=5m")
@@ -276,3 +286,7 @@ def test_the_workers_run_a_task_and_a_stream_job(site):
                             script, **{"input": "", **options})
     use_workers(shell)
     assert shell("ls /tls") == "ca.crt\n"
+
+
+def test_the_guide_shows_the_real_output_of_every_command(site):
+    assert (site.differences, site.unused_blocks) == ([], [])

@@ -11,7 +11,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
 def blocks(language, page="locks"):
-    text = (ROOT / f"docs/{'guide' if page == 'kubernetes' else 'reference'}/{page}.md").read_text()
+    text = (ROOT / f"docs/reference/{page}.md").read_text()
     found = re.findall(r"^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     chosen = [block for marked, block in found if marked == language]
     assert chosen, f"the page shows nothing in {language or 'shell'}"

@@ -22,7 +22,7 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = pathlib.Path(os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate")
-COMMAND_SECONDS_MAX = 240
+COMMAND_SECONDS_MAX = 500
 # How long to wait for output from a background job, or for a retried command to match.
 OUTPUT_SECONDS_MAX = float(os.environ.get("QUORATE_PAGE_WAIT", 90))
 
@@ -43,7 +43,7 @@ NAMESPACES = ["unshare", *([] if os.getuid() == 0 else ["--map-root-user"]), "--
 SHELL_LOOP = ("set -m; while IFS= read -r -d '' -u {commands} __command; do "
               'eval "$__command"; echo $? >&{statuses}; done')
 START_CLUSTER = """
-(quorate dev --nodes 3 --data ../cluster >../cluster.log 2>&1 &)
+(quorate dev --nodes 3 --dir ../cluster >../cluster.log 2>&1 &)
 until grep -qs "ready: " ../cluster.log; do sleep 0.1; done"""
 
 
@@ -104,18 +104,18 @@ def block_steps(line, language, body, comments):
     return []
 
 
-def steps_of(text):
-    steps, comments = [], {}
+def blocks_of(text):
+    """Yields the steps of each code block, and of each hidden command, as one list."""
+    comments = {}
     for found in ELEMENT.finditer(text):
         line = text.count("\n", 0, found.start()) + 1
         if found["name"] == "run":
-            steps.append(Step(line, found["value"]))
+            yield [Step(line, found["value"])]
         elif found["name"]:
             comments.setdefault(found["name"], []).append(found["value"])
         else:
-            steps += block_steps(line, found["language"], textwrap.dedent(found["body"]), comments)
+            yield block_steps(line, found["language"], textwrap.dedent(found["body"]), comments)
             comments = {}
-    return steps
 
 
 class Shell:
@@ -127,7 +127,7 @@ class Shell:
         commands, self.commands = os.pipe()
         self.statuses, statuses = os.pipe()
         self.script = pathlib.Path(directory).parent / "step.sh"
-        self.printed = b""
+        self.printed, self.last_output = b"", []
         self.process = subprocess.Popen(
             [*wrapper, "bash", "-c", SHELL_LOOP.format(commands=commands, statuses=statuses)],
             cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=device, stderr=device,
@@ -181,7 +181,8 @@ class Shell:
                 status = self.run(step.command)
             else:
                 self.read(0.5)
-        lines, self.printed = self.lines(), b""
+        lines = self.last_output = self.lines()
+        self.printed = b""
         if (step.output is None or step.matches(lines)) and (step.output or status == 0):
             return None
         return "\n".join([f"line {step.line}: $ {step.command}", "-- the page shows:",
@@ -192,7 +193,7 @@ def failures_of(page, folder, environment=None):
     """Runs the page in an empty folder, and yields the failures. Stop at the first one if you do
     not want to wait for those that follow from it."""
     text = pathlib.Path(page).read_text()
-    steps = steps_of(text)
+    steps = [step for block in blocks_of(text) for step in block]
     if "<!-- no cluster -->" not in text:
         steps.insert(0, Step(0, START_CLUSTER))
     work = pathlib.Path(folder, "work")
