@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the programs of examples/. The one in C++ is the ctest test examples.embedded_shop."""
+"""Runs the programs of examples/, apart from those whose whole result the README shows.
+
+The one in C++ is the ctest test examples.embedded_shop.
+"""
 import json
 import os
 import pathlib
@@ -38,11 +41,6 @@ def test_the_locust_load_test_has_no_failed_requests(directory):
     assert "Killed node" in said and "\n0 requests have failed" in said and " 0 were lost" in said
 
 
-def test_the_tasks_of_the_coordinator_example_survive_the_crash_of_its_leader(directory):
-    said = output_of(sys.executable, "coordinator_failover.py", TMPDIR=directory)
-    assert "shell-1 has completed 20 of 20" in said and "gpu-1 has completed 1 of 1" in said
-
-
 @pytest.mark.soak
 def test_the_data_of_the_concord_example_survives_the_crash_of_its_leader(directory):
     said = output_of("elixir", "concord_failover.exs", TMPDIR=directory)
@@ -51,12 +49,6 @@ def test_the_data_of_the_concord_example_survives_the_crash_of_its_leader(direct
 
 needs_streams = pytest.mark.skipif(not pathlib.Path(BINARY).with_name("quorate-stream").exists(),
                                    reason="run ./dev build stream")
-
-
-@needs_streams
-def test_the_stream_example_counts_each_record_once_although_its_worker_is_killed(directory):
-    said = output_of(sys.executable, "stream_recovery.py", TMPDIR=directory)
-    assert "Killed worker" in said and "counted exactly once" in said
 
 
 def results_of(job, records):
