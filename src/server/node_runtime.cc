@@ -201,6 +201,11 @@ bool default_has_local_reads(const meta::State* meta_state) {
   return settings.ok() && settings->has_local_reads;
 }
 
+// Returns the value of the setting storage.engine that selects this kind.
+std::string_view engine_name(os::Disk::EngineKind kind) {
+  return kind == os::Disk::EngineKind::kBlocking ? "plain" : "uring";
+}
+
 }  // namespace
 
 node::Options node_options(const Config& config) {
@@ -448,10 +453,9 @@ Status NodeRuntime::open_node() {
   caches_->serve_local_reads(*kv_, *keyspaces_);
   open_console();
   admin_->set_metrics_view(console_->view());
-  const bool uses_uring = disk_->engine() != os::Disk::EngineKind::kBlocking;
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
-                     {"engine", uses_uring ? "uring" : "plain"},
+                     {"engine", engine_name(disk_->engine())},
                      {"raft", Address{config_.raft_listen.host, net_->port()}.text()},
                      {"groups", node_->groups()},
                      {"replicas", node_->group_ids().size()},

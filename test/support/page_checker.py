@@ -186,7 +186,7 @@ class Shell:
         if (step.output is None or step.matches(lines)) and (step.output or status == 0):
             return None
         return "\n".join([f"line {step.line}: $ {step.command}", "-- the page shows:",
-                          *(step.output or []), f"-- it exited with {status}, and printed:", *lines])
+                          *(step.output or []), f"-- it exited with {status} and printed:", *lines])
 
 
 def failures_of(page, folder, environment=None):

@@ -263,7 +263,7 @@ KeyTracer::Sources KeyTracer::visit_subquery(duckdb::LogicalOperator& join, cons
   return sources;
 }
 
-// What a join finds depends on what it looks for. Beside equalities, other conditions are filters.
+// The result of a join depends on its lookup keys. Conditions other than equalities are filters.
 void KeyTracer::trace_lookup(duckdb::LogicalOperator& op,
                              std::vector<duckdb::ColumnBinding> columns, const Sources& sources) {
   if (!has_join_conditions(op) && op.type != duckdb::LogicalOperatorType::LOGICAL_ANY_JOIN) {

@@ -32,7 +32,7 @@ class KeyTracer {
 
  private:
   using Sources = std::set<std::string>;
-  // What a correlated subquery receives from the query around it.
+  // The columns that a correlated subquery receives from the query around it.
   struct OuterQuery {
     Sources sources = {};
     std::vector<ColumnOrigin> columns = {};

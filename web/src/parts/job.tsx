@@ -20,7 +20,7 @@ import { Sql } from './sql'
 export interface Job {
   name: string
   pool: string
-  state: 'waiting' | 'running' | 'finished' | 'failed' | 'cancelled'
+  state: 'waiting' | 'running' | 'finished' | 'failed' | 'cancelled' | 'stopping'
   worker?: string
   attempt: number
   failures: number
@@ -207,6 +207,8 @@ function storyOf(job: Details, steps: Step[], slow: Bottleneck | null) {
       return job.failures ? <>The job <Warn>restarts soon</Warn>. It has failed {job.failures === 1 ? 'once' : `${job.failures} times in a row`}.</> : <>The job <Warn>waits for a worker</Warn>.</>
     case 'running':
       return <Running job={job} steps={steps} slow={slow} />
+    case 'stopping':
+      return <>The job was cancelled, but it <Warn>may still run in Flink</Warn> until a worker has stopped it.</>
     default:
       return `${job.state === 'finished' ? 'The job finished' : 'The job was cancelled'}${ago}`
   }
@@ -331,7 +333,7 @@ export function OneJob({ name, pool }: { name: string; pool: string }) {
           {/^https?:/.test(job.url ?? '') && <a class="button" href={job.url} target="_blank" rel="noreferrer">Open in Flink</a>}
           {!job.runner && <Act of={act.savepoint} disabled={!job.checkpoint && ''} />}
           {isActive(job) && <Act of={act.scale} />}
-          {isActive(job) ? <Act of={act.cancel} /> : <Act of={act.remove} />}
+          {isActive(job) ? <Act of={act.cancel} /> : job.state !== 'stopping' && <Act of={act.remove} />}
         </>
       )}
       sentence={missing ? 'There is no such job.' : job && storyOf(job, steps, slow)}

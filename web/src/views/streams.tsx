@@ -18,7 +18,7 @@ interface Worker {
   joined_at_ms: number
 }
 
-const order = ['failed', 'waiting', 'running', 'cancelled', 'finished']
+const order = ['failed', 'stopping', 'waiting', 'running', 'cancelled', 'finished']
 
 export default function Streams() {
   const { name, query } = route.value
@@ -30,6 +30,7 @@ const firstLine = (error = '') => error.split('\n', 1)[0]!
 
 function State({ job }: { job: Job }) {
   if (job.state === 'failed') return <Bad>failed</Bad>
+  if (job.state === 'stopping') return <Warn>stopping</Warn>
   if (job.state === 'waiting') return <Warn>{job.failures ? 'restarts soon' : 'waits for a worker'}</Warn>
   if (job.stalled_on) return <Bad>stalled</Bad>
   return isSlow(job) ? <Warn>slow</Warn> : <>{job.state}</>
