@@ -14,6 +14,7 @@ ColdRecords::ColdRecords(SpillDisk& disk)
 ColdStub ColdRecords::add(std::string_view record, uint64_t digest) {
   const SpillHandle item = store_.assign_address(record, end_address_);
   store_.put(item, record);
+  record_bytes_ += item.bytes;
   return {item.address, digest, item.checksum, static_cast<uint32_t>(item.bytes)};
 }
 

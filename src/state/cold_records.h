@@ -44,10 +44,14 @@ class ColdRecords {
 
   // Stores a record, and invalidates all views.
   [[nodiscard]] ColdStub add(std::string_view record, uint64_t digest);
-  // Adds a reference to a record, which then needs one more call of remove().
+  // Keeps a record readable after its removal, until release().
   void retain(const ColdStub& stub) { store_.retain(stub.item()); }
+  void release(const ColdStub& stub) { store_.remove(stub.item()); }
   // Views of the record stay valid until collect_garbage().
-  void remove(const ColdStub& stub) { store_.remove(stub.item()); }
+  void remove(const ColdStub& stub) {
+    record_bytes_ -= stub.record_bytes;
+    release(stub);
+  }
   // Frees the memory and the disk space of removed records, and invalidates all views.
   void collect_garbage();
 
@@ -62,6 +66,8 @@ class ColdRecords {
   [[nodiscard]] bool has_garbage() const { return store_.has_garbage(); }
   [[nodiscard]] size_t memory_bytes() const { return store_.memory_bytes(); }
   [[nodiscard]] uint64_t file_bytes() const { return store_.file_bytes(); }
+  // The size of all records that were not removed, whether they are in a file yet or not.
+  [[nodiscard]] uint64_t record_bytes() const { return record_bytes_; }
   void check_invariants() const { store_.check_invariants(); }
 
  private:
@@ -69,6 +75,7 @@ class ColdRecords {
   SpillBudget& budget_;
   SpillStore store_;  // always pinned, except inside collect_garbage()
   uint64_t end_address_ = 0;
+  uint64_t record_bytes_ = 0;
 };
 
 }  // namespace quorate::state

@@ -104,7 +104,7 @@ class Table::TableSnapshotSource final : public SnapshotSource {
 
   void release_if_cold(std::string_view old_version) {
     if (old_version.front() == kCold) {
-      table_.cold_->remove(ColdStub::of(old_version.substr(1)));
+      table_.cold_->release(ColdStub::of(old_version.substr(1)));
     }
   }
 

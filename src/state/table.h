@@ -25,6 +25,7 @@
 // varint, record length varint, key, record; at the end 0 varint, the count varint, the digest u64.
 #pragma once
 
+#include <algorithm>
 #include <array>
 #include <cstdint>
 #include <deque>
@@ -212,6 +213,10 @@ class Table {
   // True from the first spill() until clear().
   [[nodiscard]] bool has_spilled() const { return cold_ != nullptr; }
   [[nodiscard]] uint64_t spilled_bytes() const { return has_spilled() ? cold_->file_bytes() : 0; }
+  // Like spilled_bytes(), but without the removed records that a snapshot in progress still needs.
+  [[nodiscard]] uint64_t live_spilled_bytes() const {
+    return has_spilled() ? std::min(cold_->file_bytes(), cold_->record_bytes()) : 0;
+  }
   struct SpillStats {
     uint64_t spillable_bytes = 0;  // the records in memory that SpillPolicy::is_spillable() accepts
     uint64_t written_bytes = 0;    // a running total of such records

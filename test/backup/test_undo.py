@@ -267,7 +267,8 @@ def test_a_keyspace_that_was_created_again_gets_its_settings_or_a_warning(single
     assert "shop is volatile now" in warnings_with(volatile=True)
 
 
-@pytest.mark.skipif("QUORATE_OLD_BINARY" not in os.environ, reason="needs the previous release")
+@pytest.mark.skipif("QUORATE_OLD_BINARY" not in os.environ,
+                    reason="unsupported here: QUORATE_OLD_BINARY is not set")
 def test_a_restore_can_be_repeated_with_a_node_of_the_previous_release(directory, tmp_path):
     with Cluster(f"{directory}/old", count=1, settings=SETTINGS) as old:
         old.nodes[1].binary = os.environ["QUORATE_OLD_BINARY"]

@@ -25,7 +25,7 @@ ROUTES = [f"{method.upper()} {path}" for path, methods in API["paths"].items()
 
 WITHOUT_SCENE = {
     "for browsers and monitors": [
-        "GET /", "GET /docs", "GET /ui/*", "GET /openapi.json", "GET /healthz", "GET /readyz",
+        "GET /", "GET /docs", "GET /ui*", "GET /openapi.json", "GET /healthz", "GET /readyz",
         "GET /metrics", "GET /v1/locks:busy", "GET /v1/locks:stats", "GET /v1/stream-workers",
         "GET /v1/suites/*", "GET /v1/runs/{run}/audit", "POST /v1/redis"],
     "operators use the command line": ["* /access/*", "* /cluster/*", "POST /v1/*reset_fence"],

@@ -221,7 +221,7 @@ def test_a_node_that_was_cut_off_does_nothing_for_a_user_who_was_deleted_meanwhi
 DIAGNOSTICS = {"/", "/access/self", "/cluster/events", "/cluster/live", "/cluster/metrics",
                "/cluster/status", "/docs", "/healthz", "/metrics", "/openapi.json",
                "/ui/assets/{name}", "/ui/{view}", "/health", "/api/v1/health", "/api/status",
-               "/status"}
+               "/status", "/ui", "/ui/"}
 # These commands are diagnostics too, or only affect their own connection.
 LOCAL_COMMANDS = set("""
     acl|genpass acl|whoami client|getname client|getredir client|id client|info client|no-touch

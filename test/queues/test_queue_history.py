@@ -102,9 +102,10 @@ def test_a_few_old_messages_pin_neither_disk_nor_descriptors(directory, rounds, 
         large = b"x" * 62_500
         for _ in range(rounds):
             batch = client.pipeline(transaction=False)
-            batch.execute_command("QUEUE.PRODUCE", "jobs", "s" * 100, "DELAY", MONTH_MILLIS)
             for _ in range(large_messages):
                 batch.execute_command("QUEUE.PRODUCE", "jobs", large, "TTL", 1)
+            # It comes last, so that it pins their block before they can expire.
+            batch.execute_command("QUEUE.PRODUCE", "jobs", "s" * 100, "DELAY", MONTH_MILLIS)
             batch.execute()
         cluster.wait(lambda: "" if (node.data / "spill").exists() else "nothing has spilled")
         cluster.wait(lambda: spill_bytes() > rounds * 2 * 4_096 and f"{spill_bytes()} bytes stay")

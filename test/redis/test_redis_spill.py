@@ -136,7 +136,9 @@ def test_a_policy_evicts_values_that_have_already_spilled(directory):
         wait_until_spilled(node, 32)
         client.config_set("maxmemory-policy", "allkeys-lru")
         wait_until(lambda: client.dbsize() * JOB_BYTES <= LIMIT)
-        assert client.dbsize() * JOB_BYTES > LIMIT / 2
+        # A snapshot keeps evicted values on disk for a while, which must not cause more evictions.
+        wait_until(lambda: client.info("memory")["used_memory"] <= LIMIT)
+        assert client.dbsize() * JOB_BYTES > LIMIT / 8  # the change history takes half of the limit
 
 
 def test_a_damaged_spill_file_ends_the_node_and_a_restart_repairs_it(directory):

@@ -363,8 +363,9 @@ size_t State::memory_bytes() const {
 State::MemoryStats State::memory_stats() const {
   const uint64_t records = record_memory_bytes();
   const uint64_t evictable = keyspaces_.evictable_bytes();
+  const uint64_t with_spilled = records + table_.live_spilled_bytes();
   const uint64_t evictable_memory =
-      evictable == 0 ? 0 : scaled(records + spilled_bytes(), evictable, keyspaces_.key_bytes());
+      evictable == 0 ? 0 : scaled(with_spilled, evictable, keyspaces_.key_bytes());
   uint64_t flushed_keys = 0;
   for (const auto& [database, flush] : keyspaces_.flushes()) {
     flushed_keys += static_cast<uint64_t>(flush.remaining_usage.keys);
@@ -383,8 +384,8 @@ State::MemoryStats State::memory_stats() const {
 
 SetEvictionTarget State::eviction_target_to_free(uint64_t bytes) const {
   const uint64_t nominal = nominal_bytes(table_);
-  return {nominal -
-          std::min(nominal, scaled(bytes, nominal, record_memory_bytes() + spilled_bytes()))};
+  const uint64_t with_spilled = record_memory_bytes() + table_.live_spilled_bytes();
+  return {nominal - std::min(nominal, scaled(bytes, nominal, with_spilled))};
 }
 
 void State::compact() {
