@@ -1,4 +1,5 @@
-# The C++ clients. See cmake/layers.cmake for the functions, and ARCHITECTURE.md for the layers.
+# The C++ clients. See cmake/layers.cmake for the functions, and docs/internals/layers.md for the
+# layers.
 quorate_layer(clients/embedded THROWS
   DEPENDS clients/include/quorate clients/cpp os state coherence kv kv/frontend ${services} listener
           http resp resp/protocol server

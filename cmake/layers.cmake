@@ -15,7 +15,7 @@
 #
 # quorate_program(NAME SOURCE LAYER) declares a program whose main() is in the file *_main.cc.
 #
-# The test layer_table compares these declarations with the table in ARCHITECTURE.md, against which
+# The test layer_table compares these declarations with docs/internals/layers.md, against which
 # tools/tidy checks each #include.
 include(GoogleTest)
 add_custom_target(tests)

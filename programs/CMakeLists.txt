@@ -1,4 +1,5 @@
-# The programs. See cmake/layers.cmake for the functions, and ARCHITECTURE.md for the layers.
+# The programs. See cmake/layers.cmake for the functions, and docs/internals/layers.md for the
+# layers.
 
 # ---- quorate-stream, which is built only if DuckDB is available ---------------------------------
 

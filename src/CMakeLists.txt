@@ -1,4 +1,5 @@
-# The server. See cmake/layers.cmake for the functions, and ARCHITECTURE.md for the layers.
+# The server. See cmake/layers.cmake for the functions, and docs/internals/layers.md for the
+# layers.
 quorate_layer(server COLD
   SUBFOLDERS access backup console
   DEPENDS env login os raft wal state verb meta coherence redis redis/wire redis/lua rpc node kv

@@ -48,8 +48,8 @@ def executed_lines():
 
 
 def kinds_of_layers():
-    """Maps each folder of the layer table in ARCHITECTURE.md to its kind."""
-    table = (ROOT / "ARCHITECTURE.md").read_text().partition("| folders | may include")[2]
+    """Maps each folder of the layer table to its kind."""
+    table = (ROOT / "docs/internals/layers.md").read_text().partition("| folders | may include")[2]
     rows = [row.split("|") for row in table.partition("\n\n")[0].splitlines()[2:]]
     return {name: row[-2] for row in rows for name in re.findall("`(.*?)`", row[1])}
 

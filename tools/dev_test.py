@@ -15,7 +15,7 @@ import build
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 COPIED = ("dev", ".ci/run", "CMakePresets.json", "tools/packages.txt", "tools/build.py",
           "tools/soak.py", "tools/summary.py", "tools/pending", "tools/tidy/layers.py",
-          "tools/tidy/tree.py", "ARCHITECTURE.md", "test/quick.txt")
+          "tools/tidy/tree.py", "docs/internals/layers.md", "test/quick.txt")
 TIMEOUT = 120  # seconds; only a test that fails waits that long
 
 # A target X waits while the file X.hold exists, and fails if X.broken exists.

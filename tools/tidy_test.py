@@ -11,7 +11,7 @@ from tidy import check, cpp, declarations, hooks, layers, services, tree  # noqa
 
 LICENCE = "// SPDX-License-Identifier: Apache-2.0\n"
 PYTHON = "# SPDX-License-Identifier: Apache-2.0\n"
-TABLE = """# Architecture
+TABLE = """# The layer table
 | folders | may include | tests also | libraries | kind |
 |---|---|---|---|---|
 | `base`, `raft`, `service/*` | | | | pure |
@@ -23,7 +23,8 @@ TABLE = """# Architecture
 HEADER = LICENCE + "// A thing.\n#pragma once\n\n"
 LOG = LICENCE + '#include "raft/log.h"\n'
 CLEAN = {
-    "ARCHITECTURE.md": TABLE,
+    "docs/internals/layers.md": TABLE,
+    "clients/include/quorate/version.h": HEADER,
     "src/base/ids.h": HEADER + "#include <cstdint>\n\nnamespace quorate { struct Id {}; }\n",
     "src/env/clock.h": HEADER + "#include \"base/ids.h\"\n",
     "src/raft/log.h": HEADER + "#include \"base/ids.h\"\n\nclass Log {};\n",
@@ -111,10 +112,10 @@ FAULTS = [
     ("a lower layer includes a part", "src/raft/votes.cc",
      LICENCE + '#include "node/storage/log.h"\n',
      "src/raft/votes.cc:2: raft may not include node/storage (\"node/storage/log.h\") [layers]"),
-    ("no layer table", "ARCHITECTURE.md", "# Architecture\n",
-     "ARCHITECTURE.md:1: the layer table is missing [layers]"),
-    ("two rows for one folder", "ARCHITECTURE.md", TABLE + "| `raft` | env | | | pure |\n",
-     f"ARCHITECTURE.md:{TABLE.count(chr(10)) + 1}: raft has a row already [layers]"),
+    ("no layer table", "docs/internals/layers.md", "# The layer table\n",
+     "docs/internals/layers.md:1: the layer table is missing [layers]"),
+    ("two rows for one folder", "docs/internals/layers.md", TABLE + "| `raft` | env | | | pure |\n",
+     f"docs/internals/layers.md:{TABLE.count(chr(10)) + 1}: raft has a row already [layers]"),
 
     ("a second way to start a process", "src/node/votes.cc", LICENCE + "int pid = ::fork();\n",
      "src/node/votes.cc:2: use system::Subprocess [system]"),
@@ -407,7 +408,7 @@ class Tidy(unittest.TestCase):
 
     def test_each_mutant_has_a_row_and_each_row_a_mutant(self):
         rows = LICENCE + "constexpr MutantSpec kTable[] = {\n    {\"votes_twice\", \"a\"},\n};\n"
-        tree = {"ARCHITECTURE.md": TABLE + "| `programs/sim` | | | | |\n",
+        tree = {"docs/internals/layers.md": TABLE + "| `programs/sim` | | | | |\n",
                 "programs/sim/mutants.cc": rows}
         code = LICENCE + "// See MUTANT(name).\nbool f() { return MUTANT(votes_twice); }\n"
         self.assertEqual(self.findings(tree | {"src/raft/votes.cc": code}), [])

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Compares the layers that the CMake files declare with the layer table of ARCHITECTURE.md.
+"""Compares the layers that the CMake files declare with docs/internals/layers.md.
 
 Usage: python3 -m tidy.declarations BUILD/layers.txt
 

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks each #include against the layer table of ARCHITECTURE.md.
+"""Checks each #include against the layer table in docs/internals/layers.md.
 
 A layer is a folder with a row in the table, plus its subfolders that have no row of their own.
 A row of the kind "part" lists subfolders of one layer, lowest first.
 declarations.py compares the table with the CMake files.
 
-python3 -m tidy.layers FOLDER <ARCHITECTURE.md prints the layer with which a folder is compiled.
+python3 -m tidy.layers FOLDER <TABLE_FILE prints the layer with which a folder is compiled.
 """
 import dataclasses
 import re
@@ -15,7 +15,7 @@ from tidy.tree import Finding
 
 INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*"([^"]+)"', re.MULTILINE)
 ANY_INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*[<"]([^>"]+)[>"]', re.MULTILINE)
-TABLE_FILE = "ARCHITECTURE.md"
+TABLE_FILE = "docs/internals/layers.md"
 PUBLIC_HEADERS = "clients/include/quorate"
 
 
