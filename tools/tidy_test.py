@@ -360,9 +360,8 @@ class Tidy(unittest.TestCase):
 
     def test_a_quoted_identifier_in_the_internal_docs_must_be_in_the_code(self):
         page = "# A\nGone, `Log`,\n`gone_test`\n"
-        self.assertEqual(self.findings({"docs/internals/README.md": page, "docs/a.md": page}),
-                         ["docs/internals/README.md:3: gone_test is nowhere in the code "
-                          "[references]"])
+        self.assertEqual(self.findings({"docs/internals/a.md": page, "docs/a.md": page}),
+                         ["docs/internals/a.md:3: gone_test is nowhere in the code [references]"])
 
     def test_the_formatter_leaves_lists_tables_and_diagrams_alone(self):
         style = (pathlib.Path(__file__).resolve().parents[1] / ".clang-format").read_text()
