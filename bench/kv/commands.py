@@ -373,7 +373,7 @@ def draw(rows):
         axes.set(title=title, xscale="log", ylim=(len(names) - 0.5, -0.5))
         axes.set_yticks(range(len(names)), names)
         axes.xaxis.set_major_formatter("{x:g}")
-        axes.set_xlabel("processor time, Quorate / Valkey (lower is better)")
+        axes.set_xlabel("CPU time, Quorate / Valkey (lower is better)")
         axes.grid(alpha=0.3)
     image.legend(*axes.get_legend_handles_labels(), loc="outside lower center", ncols=2,
                  frameon=False)

@@ -34,7 +34,8 @@ def produce_and_consume(client, number):
     queue, message = f"{RUN}-{client}", {"number": number}
     response = yield "POST", "/queue/produce", {"queue_name": queue, "message": message}
     assert response["success"], response
-    for _ in range(1_000):  # C may acknowledge a message before this node has it
+    # The system of the Locust report may acknowledge a message before this node has it.
+    for _ in range(1_000):
         if (response := (yield "GET", f"/queue/consume/{queue}", None))["success"]:
             break
     assert response["message"] == message, response

@@ -45,7 +45,7 @@ def line_of(table, row, figures, busy=()):
     missed = [column for column, is_met in verdicts.items() if not is_met]
     where = f" ({', '.join(map(table.columns.get, missed))})" if len(missed) < len(verdicts) else ""
     was_busy = any(name in busy for column in missed for name in row.sources(column))
-    cause = "; ".join(filter(None, [row.cause, "busy machine" * was_busy])) or UNEXPLAINED
+    cause = "; ".join(filter(None, [row.cause, "busy host" * was_busy])) or UNEXPLAINED
     verdict = f"**no**{where}: {cause}" if missed else "yes" if verdicts else ""
     is_complete = all(ours is not None for _, ours, _ in table.cells(row, figures))
     return [row.label, *cells, verdict if is_complete or missed else "not measured"]
@@ -87,7 +87,7 @@ def runs_of(results):
                         for fact in ("machine", "size", "runs", "commit")),
                       f"{sum(step['seconds'] for step in steps)} s",
                       f"{others} %" + ": **busy**" * (others > BUSY_PERCENT)])
-    return markdown(["system", "machine", "mode", "runs", "commit", "took",
+    return markdown(["system", "host", "mode", "runs", "commit", "took",
                      "other load, in the worst step"], lines)
 
 

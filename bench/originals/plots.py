@@ -9,12 +9,13 @@ from results import save_plot
 TITLES = {LOWER: "lower is better", HIGHER: "higher is better", None: "the loads differ"}
 # The panels of each image: the table, the numbers of its rows, and the label of the x axis.
 IMAGES = {
-    "concord": [("a-latency", (0, 3, 6), "nodes"), ("a-rate", (0, 1), "nodes")],
-    "mesi": [("b-rate", (row,), "nodes") for row in range(3)],
-    "locust": [("c-percentiles", (0,), "percentile"), ("c-time", (0,), "seconds since the start")],
-    "coordinator": [("d-latency", (1, 3), "nodes"), ("d-rate", (1, 3), "nodes"),
-          ("d-failover", (0, 1), "nodes")],
-    "streams": [("e-latency", (0, 1, 2), "percentile")],
+    "concord": [("concord-latency", (0, 3, 6), "nodes"), ("concord-rate", (0, 1), "nodes")],
+    "mesi": [("mesi-rate", (row,), "nodes") for row in range(3)],
+    "locust": [("locust-percentiles", (0,), "percentile"),
+               ("locust-time", (0,), "seconds since the start")],
+    "coordinator": [("coordinator-latency", (1, 3), "nodes"), ("coordinator-rate", (1, 3), "nodes"),
+                    ("coordinator-failover", (0, 1), "nodes")],
+    "streams": [("streams-latency", (0, 1, 2), "percentile")],
 }
 
 
@@ -46,7 +47,7 @@ def draw_curves(axes, figures, name, numbers, x_label):
 
 
 def draw_hit_rates(axes, figures):
-    table = TABLES["b-hits"]
+    table = TABLES["mesi-hits"]
     for row, style in zip(table.rows, ("o-", "x:", "x:", "+:")):  # three of the curves coincide
         skews, ours, _ = zip(*table.cells(row, figures))
         axes.plot([skew / 100 for skew in skews], ours, style, markersize=9, label=row.label)
@@ -55,7 +56,7 @@ def draw_hit_rates(axes, figures):
 
 
 def draw_routes(axes, figures):
-    table = TABLES["c-routes"]
+    table = TABLES["locust-routes"]
     _, ours, theirs = zip(*table.cells(table.rows[0], figures))
     for shift, values, label, colour in ((-0.2, theirs, "published", "grey"),
                                          (0.2, ours, "measured", "C0")):

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Credentials from the Authorization header: "Bearer TOKEN", or "Basic" with user and password.
-// Without that header, a token may be in X-API-Key, as the clients of systems A and D send it.
+// Without that header, a token may be in X-API-Key, as clients of two original systems do.
 #pragma once
 
 #include <string_view>

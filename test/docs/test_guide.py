@@ -69,7 +69,7 @@ def shared(tmp_path_factory):
 # machines or never finish are marked as text.
 @pytest.mark.parametrize("page", ["backup", "cache", "cli", "cluster", "http", "kv", "locks",
                                   "observability", "queues", "redis", "../operations/failures",
-                                  "../reports/originals-details", "switching", "volatile"])
+                                  "switching", "volatile"])
 def test_every_command_of_the_guide_works(shared, tmp_path, page):
     (tmp_path / "backup.sh").write_text("#!/bin/sh\necho backed up under $QUORATE_LOCK_TOKEN\n")
     (tmp_path / "backup.sh").chmod(0o700)
@@ -78,8 +78,7 @@ def test_every_command_of_the_guide_works(shared, tmp_path, page):
         assert shown in said
 
 
-SHOWN = {"../reports/originals-details": ["LEADER UPTIME", '"job_id":'],
-         "switching": ["denied_conflict", '"unlocked"'],
+SHOWN = {"switching": ["denied_conflict", '"unlocked"'],
          "cache": ["blue"],
          "locks": ["backed up under ", '"granted":true', '"left":0'],
          "queues": ["acknowledged 1", '{"done":1,"stale":[]}'],

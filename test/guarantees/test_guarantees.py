@@ -739,7 +739,7 @@ def create_reader(s, prefix):
 
 
 @guarantee(addition=Secured)
-def test_a_request_needs_its_right(s):
+def test_a_request_needs_permission(s):
     own, other = s.new_name(), s.new_name()
     token, root = create_reader(s, own), s.redis(s.node)
     client, http = s.redis(s.node, token=token), s.http(s.node, token)
@@ -759,7 +759,7 @@ def test_a_request_needs_its_right(s):
 
 
 @guarantee(addition=Secured)
-def test_a_revoked_right_ends(s):
+def test_a_revoked_permission_stops_working(s):
     key = s.new_name()
     token = create_reader(s, key)
     s.redis(s.peer).set(key, "secret")

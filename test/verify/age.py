@@ -71,7 +71,7 @@ def plot(comparisons, path):
 def report_text(comparisons, commands, image):
     return "\n".join([
         verdict(comparisons) + "\n", *(f"- Command: {command}" for command in commands),
-        f"- Server: {output_of(BINARY, 'version')}", f"- Machine: {describe_machine()}\n",
+        f"- Server: {output_of(BINARY, 'version')}", f"- Host: {describe_machine()}\n",
         f"![The growth of each cost with the number of objects]({image})\n", table_of(comparisons)])
 
 

@@ -98,7 +98,7 @@ class Report:
         return "\n".join([
             self.verdict() + "\n",
             f"- Command: `./dev verify endurance --minutes {plan['minutes']:g}`, on {plan['date']}",
-            f"- Server: {plan['server']}", f"- Machine: {plan['machine']}",
+            f"- Server: {plan['server']}", f"- Host: {plan['machine']}",
             f"- Slowest write between faults: {self.slowest_write_between_faults():,.0f} ms",
             f"- Checked: {'; '.join(each['text'] for each in self.events['checked']) or '-'}\n",
             f"![Latency, memory, disk and descriptors over time]({image})\n",

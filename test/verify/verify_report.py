@@ -129,7 +129,7 @@ class Report:
         def values(key, form="{}"):
             return "; ".join(map(form.format, dict.fromkeys(run[key] for run in self.runs)))
         return (f"- Command: {values('command', '`{}`')}, on {values('date')}\n"
-                f"- Server: {values('server')}\n- Machine: {values('machine')}\n")
+                f"- Server: {values('server')}\n- Host: {values('machine')}\n")
 
     def _overview(self):
         rows = [[name, *totals.row()] for name, totals in self.tested.items()]
