@@ -54,6 +54,8 @@ PARTS = {
                     WITH_THREADS, BLACK_BOX_TEST, WITH_THREADS + " {}"),
     "web": Part("the browser tests with large data and all accessibility checks",
                 "SOAK=1 ./dev web"),
+    "site": Part("no page of the documentation may be cut off, or load from another host",
+                 "./dev docs --test"),
     "benches": Part("each bench in its quick form",
                     f"trap exit INT; status=0; for name in {BENCHES}; do "
                     "./dev bench $name --quick --dir build/bench-data || "
