@@ -37,8 +37,8 @@ endforeach()
 quorate_layer(programs/server COLD
   DEPENDS programs/cli programs/system clients/http server listener node os state)
 quorate_layer(programs/backup COLD
-  DEPENDS programs/cli/commands programs/cli programs/system clients/http raft state verb meta
-          coherence redis redis/wire kv kv/frontend ${services} server
+  DEPENDS programs/cli/commands programs/cli programs/system clients/http env os raft state verb
+          meta coherence redis redis/wire kv kv/frontend ${services} server
   LIBRARIES zstd)
 quorate_layer(programs/worker COLD
   DEPENDS programs/cli programs/runner programs/runner/plan programs/system clients/http
