@@ -609,10 +609,10 @@ ExitCode restore(CommandContext& context) {
     context.io().error("warning: " + warning + "\n");
   }
   if (status.ok() && restored.failed != 0) {
-    status = Status(Code::kPreconditionFailed,
-                    std::to_string(restored.failed) +
-                        " key(s) could not be restored (all others were); first failure: " +
-                        restored.first_failure);
+    status = Status(
+        Code::kPreconditionFailed,
+        std::to_string(restored.failed) + (restored.failed == 1 ? " key" : " keys") +
+            " could not be restored (all others were); first failure: " + restored.first_failure);
   }
   if (!status.ok()) {
     context.report_partial_progress("stored", options.is_dry_run ? 0 : restored.keys);

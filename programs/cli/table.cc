@@ -21,6 +21,10 @@ std::string escape_for_terminal(std::string_view bytes) {
   return text;
 }
 
+std::string pluralize(uint64_t count, const std::string& noun) {
+  return std::to_string(count) + " " + noun + (count == 1 ? "" : "s");
+}
+
 std::string table(const std::vector<std::vector<std::string>>& raw_rows,
                   size_t left_aligned_columns) {
   std::vector<std::vector<std::string>> rows = raw_rows;

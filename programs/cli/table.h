@@ -16,6 +16,9 @@ namespace quorate::cli {
 // Escapes control characters, as in \x1b, so that a name cannot send commands to a terminal.
 [[nodiscard]] std::string escape_for_terminal(std::string_view bytes);
 
+// Formats a count with its noun, such as "1 node" or "3 nodes".
+[[nodiscard]] std::string pluralize(uint64_t count, const std::string& noun);
+
 // Formats rows as columns, and escapes the cells with escape_for_terminal(). The first
 // `left_aligned_columns` columns are aligned to the left, and the others to the right.
 [[nodiscard]] std::string table(const std::vector<std::vector<std::string>>& rows,

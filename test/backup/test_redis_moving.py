@@ -396,6 +396,6 @@ def test_a_restore_continues_after_a_refused_key(ours, directory, tmp_path):
         assert run(target, "keyspace", "configure", "default", "--bytes-max",
                    "1000").returncode == 0
         said = run(target, "restore", str(tmp_path / "all.qb"), "--force")
-        assert said.returncode == 1 and b"1 key(s) could not be restored" in said.stderr, said
+        assert said.returncode == 1 and b"1 key could not be restored" in said.stderr, said
         assert b"first failure: large" in said.stderr, said
         assert send(port, "SELECT 1", "LLEN small")[1] == 1

@@ -97,7 +97,7 @@ def test_a_command_does_not_run_without_its_lock(shared):
     assert 0.6 < time.monotonic() - begun < SOON
     listed = quorate_lock(shared, "list", "cli/busy").stdout
     assert "exclusive" in listed and "me" in listed
-    assert re.search(r"holds  exclusive  me  token \d+  for \d+\.\d s\n",
+    assert re.search(r": 1 holder, 0 waiters\n  holds  exclusive  me  token \d+  for \d+\.\d s\n",
                      quorate_lock(shared, "info", "cli/busy").stdout)
     assert "cli/busy" in quorate_lock(shared, "owner", "me").stdout
     assert quorate_lock(shared, "release", "cli/busy", "somebody").returncode == 1

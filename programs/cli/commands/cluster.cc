@@ -71,11 +71,6 @@ std::string format_numbers(const json::object& object, std::string_view name) {
   return text.empty() ? "-" : text;
 }
 
-// Formats a count with its noun, such as "1 node" or "3 nodes".
-std::string pluralize(uint64_t count, const std::string& noun) {
-  return std::to_string(count) + " " + noun + (count == 1 ? "" : "s");
-}
-
 // Returns true if the cluster is new and still waits for some of its founding nodes. Advice about
 // lost majorities or upgrades would then be misleading.
 bool awaits_initial_nodes(const json::object& status) {

@@ -28,8 +28,9 @@ constexpr FlagSpec kDomain = {"--domain", "N",
 constexpr FlagSpec kShared = {"--shared", "", "take the lock in shared mode"};
 constexpr FlagSpec kPermits = {"--permits", "N/LIMIT",
                                "take N of the LIMIT permits of a semaphore"};
-constexpr FlagSpec kOwner = {"--owner", "NAME",
-                             "name of the holder (default: host, process and a random number)"};
+constexpr FlagSpec kOwner = {
+    "--owner", "NAME",
+    "name of the holder; processes with the same name share the lock (default: a unique name)"};
 
 constexpr FlagSpec kRunFlags[] = {
     kShared,
@@ -297,7 +298,7 @@ ExitCode lock_release(CommandContext& context) {
                           if (remaining == 0) {
                             return std::string("released\n");
                           }
-                          return "still held " + std::to_string(remaining) + " time(s)\n";
+                          return "still held " + pluralize(remaining, "time") + "\n";
                         });
 }
 
@@ -330,7 +331,11 @@ std::string holder_of(const lock::LockSummary& lock) {
   return escape_for_terminal(lock.owner) + others;
 }
 
-std::string format_seconds(Duration duration) {
+// Formats a duration as "4.2 s", or from one minute on as "2 h 10 min".
+std::string format_time_span(Duration duration) {
+  if (duration >= Duration::seconds(60)) {
+    return format_duration(static_cast<uint64_t>(duration.millis()));
+  }
   return std::to_string(duration.millis() / 1'000) + "." +
          std::to_string(duration.millis() % 1'000 / 100) + " s";
 }
@@ -344,8 +349,8 @@ Duration time_since(Stamp stamp) {
 
 std::string describe_details(const std::string& name,
                              const DecodedResponse<lock::LockDetails>& lock) {
-  std::string text = escape_for_terminal(name) + ": " + std::to_string(lock.holder_count) +
-                     " holder(s), " + std::to_string(lock.waiter_count) + " waiter(s)";
+  std::string text = escape_for_terminal(name) + ": " + pluralize(lock.holder_count, "holder") +
+                     ", " + pluralize(lock.waiter_count, "waiter");
   if (lock.limit != 0) {
     text +=
         ", " + std::to_string(lock.used_permits) + " of " + std::to_string(lock.limit) + " permits";
@@ -354,11 +359,11 @@ std::string describe_details(const std::string& name,
   for (const lock::Holder& holder : lock.holders) {
     text += "  holds  " + enum_name(holder.mode) + "  " + escape_for_terminal(holder.owner) +
             "  token " + std::to_string(holder.token.value()) + "  for " +
-            format_seconds(time_since(holder.since)) + "\n";
+            format_time_span(time_since(holder.since)) + "\n";
   }
   for (const lock::Waiter& waiter : lock.waiters) {
     text += "  waits  " + enum_name(waiter.mode) + "  " + escape_for_terminal(waiter.owner) +
-            "  for at most " + format_seconds(lock.time_until(waiter.deadline)) + "\n";
+            "  for at most " + format_time_span(lock.time_until(waiter.deadline)) + "\n";
   }
   return text;
 }
@@ -370,8 +375,8 @@ std::string describe_owner(const std::string& name,
   const json::object& fields = owner.body->tree.get_object();
   const auto remaining =
       Duration::millis(static_cast<int64_t>(get_number(fields, "lease_left_ms")));
-  std::string text = name + ": lease " + format_seconds(owner.lease) + "; expires within " +
-                     format_seconds(remaining) + " if it is not renewed\n";
+  std::string text = name + ": lease " + format_time_span(owner.lease) + "; expires within " +
+                     format_time_span(remaining) + " if it is not renewed\n";
   for (const lock::HeldLock& acquired : owner.held_locks) {
     text += "  holds  " + enum_name(acquired.mode) + "  " + escape_for_terminal(acquired.name) +
             "  token " + std::to_string(acquired.token.value()) + "\n";
