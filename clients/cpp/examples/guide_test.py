@@ -2,14 +2,15 @@
 """Compiles the C++ of the guide, as it stands there: guide_test.py COMPILER SOURCE_TREE WORK
 
 Each block becomes the body of a function that is given what the text around it has made: a
-`database` to hold locks in, a `client` of a cluster. Nothing is linked or run.
+`database` to hold locks in, a `client` of a cluster. Nothing is linked or run. A block that
+is marked as a .cc file is a whole program, which its page builds and runs (page_checker.py).
 """
 import pathlib
 import re
 import subprocess
 import sys
 
-BLOCK = re.compile(r"^```cpp\n(.*?)^```$", re.M | re.S)
+BLOCK = re.compile(r"(?<!\.cc -->\n)^```cpp\n(.*?)^```$", re.M | re.S)
 ALWAYS = ["<iostream>", "<quorate/client.h>", "<quorate/database.h>", "<quorate/locks.h>",
           "<quorate/queue.h>"]
 WITHIN = 200
