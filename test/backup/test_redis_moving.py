@@ -11,7 +11,7 @@ import redis
 
 from backups import SHAPES, catch_up, follow, http_to, moment, run, wait_until_archived
 from cluster import BINARY, GROUPS, STEADY, Cluster, free_port
-from guide import ROOT, run_commands
+from guide import ROOT
 from redis_data import FAR, LIBRARY, assert_same, every_kind, everything, send, writing
 from redis_random import ONE_GROUP, load_families, random_commands, real_redis, run_all
 from waiting import wait_until
@@ -35,12 +35,15 @@ def ours(shared):
 
 # ---- from and to Redis ---------------------------------------------------------------------------
 
-def test_the_migration_guide_moves_all_data_from_redis_and_back(ours, tmp_path):
+def test_an_import_and_an_export_move_all_data_from_redis_and_back(ours, tmp_path):
     with real_redis(tmp_path) as old, real_redis(tmp_path) as new:
         send(old, *every_kind())
-        ports = f"OLD=127.0.0.1:{old} NEW_PORT={new}\n"
-        said = run_commands(ours, tmp_path, "redis-moving", ports)
-        assert "both sides are the same" in said and "errors: 0" in said, said
+        imported = run(ours, "kv", "import", f"redis://127.0.0.1:{old}")
+        assert b"both sides are the same" in imported.stdout, imported
+        exported = run(ours, "kv", "export", "--format", "resp")
+        piped = subprocess.run(["redis-cli", "-p", str(new), "--pipe"], input=exported.stdout,
+                               capture_output=True, timeout=60, check=False)
+        assert b"errors: 0" in piped.stdout, (exported.stderr, piped)
         assert_same(everything(ours.nodes[2].resp), everything(old))
         assert_same(everything(new), everything(old))
         assert send(ours.nodes[3].resp, "FCALL answer 0") == [42]

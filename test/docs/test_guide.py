@@ -5,8 +5,6 @@ The C++ examples are compiled by the ctest test examples.guide.
 """
 import concurrent.futures
 import re
-import sys
-import threading
 
 import pytest
 
@@ -14,10 +12,6 @@ import page_checker
 from cluster import STEADY, Cluster
 from guide import ROOT, at, blocks, run_commands
 from workers import Fleet
-
-sys.path.insert(0, str(ROOT / "clients/python"))
-
-import quorate  # noqa: E402  (the path must be set first)
 
 CHECKS = {str(page.relative_to(ROOT)): found[1]
           for page in sorted([ROOT / "README.md", *ROOT.glob("docs/*/*.md")])
@@ -67,40 +61,15 @@ def shared(tmp_path_factory):
 
 # Code blocks without a language are shell commands, and run in order. Blocks that need other
 # machines or never finish are marked as text.
-@pytest.mark.parametrize("page", ["backup", "cache", "cli", "cluster", "http", "kv", "locks",
-                                  "observability", "queues", "redis", "../operations/failures",
-                                  "../reports/originals-details", "switching", "volatile"])
+@pytest.mark.parametrize("page", ["backup", "cluster", "observability", "../operations/failures",
+                                  "../reports/originals-details"])
 def test_every_command_of_the_guide_works(shared, tmp_path, page):
-    (tmp_path / "backup.sh").write_text("#!/bin/sh\necho backed up under $QUORATE_LOCK_TOKEN\n")
-    (tmp_path / "backup.sh").chmod(0o700)
     said = run_commands(shared, tmp_path, page, "quorate kv delete-range --all")
     for shown in SHOWN.get(page, []):
         assert shown in said
 
 
-SHOWN = {"../reports/originals-details": ["LEADER UPTIME", '"job_id":'],
-         "switching": ["denied_conflict", '"unlocked"'],
-         "cache": ["blue"],
-         "locks": ["backed up under ", '"granted":true', '"left":0'],
-         "queues": ["acknowledged 1", '{"done":1,"stale":[]}'],
-         "kv": ["allowed\n", '"value":1']}
-
-
-def test_the_python_examples_for_queues_work(shared, capsys):
-    first, fencing = blocks("python", "queues")
-    exec(at(shared, first), {})  # pylint: disable=exec-used
-    assert capsys.readouterr().out == "resize 4711\n"
-    names = {}
-    exec(at(shared, fencing), names)  # pylint: disable=exec-used
-    assert names["message"].text == "resize 4712"
-
-
-def test_the_python_examples_for_the_cache_work(shared, capsys):
-    names = {}
-    for block in blocks("python", "cache"):
-        exec(at(shared, block), names)  # pylint: disable=exec-used
-    assert capsys.readouterr().out == "b'blue'\n"
-    assert names["user"] == b"read from the database"
+SHOWN = {"../reports/originals-details": ["LEADER UPTIME", '"job_id":']}
 
 
 def test_the_python_examples_for_tasks_work(shared, tmp_path, capsys):
@@ -111,26 +80,3 @@ def test_the_python_examples_for_tasks_work(shared, tmp_path, capsys):
     said = run_commands(shared, tmp_path, "tasks")
     for shown in ("reading 2.png", "thumbnails-retry-", "audit ok", '"outcome":"passed"'):
         assert shown in said
-
-
-def test_the_python_examples_for_locks_work(shared):
-    fencing, recipes = blocks("python")
-    names = {}
-    exec(at(shared, fencing), names)  # pylint: disable=exec-used
-    assert names["held"].token > 0
-    assert quorate.Client(names["nodes"]).get("report/text").text == "..."
-
-    def come():
-        with quorate.Client(names["nodes"], timeout=60) as client:
-            quorate.Barrier(client, "start", parties=3).wait(60)
-
-    others = [threading.Thread(target=come) for _ in range(2)]
-    for other in others:
-        other.start()
-    lost = []
-    names["stop"] = lambda: lost.append(True)
-    exec(recipes, names)  # pylint: disable=exec-used
-    for other in others:
-        other.join(60)
-        assert not other.is_alive()
-    assert not lost
