@@ -203,6 +203,8 @@ def failures_of(page, folder, environment=None):
     environment = {**os.environ, "PATH": os.pathsep.join(map(str, path)), "HOME": str(folder),
                    "PYTHONPATH": str(ROOT / "clients/python"), "TERM": "dumb", "NO_COLOR": "1",
                    "QUORATE_SOURCE": str(ROOT), **(environment or {})}
+    # Unbuffered, print() writes a line in pieces, and the lines of two programs get mixed.
+    environment.pop("PYTHONUNBUFFERED", None)
     with Shell(work, environment, NAMESPACES) as shell:
         yield from filter(None, map(shell.check, steps))
 
