@@ -35,7 +35,7 @@ TIMES_AND_IDS = [
     r"(\b\d[\d.]* ?(ns|µs|us|ms|s|min|h|d)\b ?)+",
     r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", r"\b[0-9a-f]{12,}\b"]
 ESCAPE_SEQUENCE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
-JOB_NOTICE = re.compile(r"(bash: line \d+: +\d+|\[\d+\][-+ ]) +(Killed|Terminated|Done|Exit).*")
+JOB_NOTICE = re.compile(r"(: line \d+: +\d+|\[\d+\][-+ ]) +(Killed|Terminated|Done|Exit).*")
 
 NAMESPACES = ["unshare", *([] if os.getuid() == 0 else ["--map-root-user"]), "--net", "--pid",
               "--kill-child", "--mount-proc", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
@@ -204,6 +204,8 @@ def failures_of(page, folder, environment=None):
     environment = {**os.environ, "PATH": os.pathsep.join(map(str, path)), "HOME": str(folder),
                    "PYTHONPATH": str(ROOT / "clients/python"), "TERM": "dumb", "NO_COLOR": "1",
                    "QUORATE_SOURCE": str(ROOT), **(environment or {})}
+    # Unbuffered, print() writes a line in pieces, and the lines of two programs get mixed.
+    environment.pop("PYTHONUNBUFFERED", None)
     with Shell(work, environment, NAMESPACES) as shell:
         yield from filter(None, map(shell.check, steps))
 
