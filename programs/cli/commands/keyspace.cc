@@ -4,6 +4,7 @@
 #include <boost/json/array.hpp>
 #include <boost/json/serialize.hpp>
 
+#include "base/parse.h"
 #include "base/text.h"
 #include "programs/cli/commands.h"
 #include "programs/cli/commands/kv.h"
@@ -51,10 +52,9 @@ std::string quota_text(const json::object& keyspace, std::string_view name) {
 
 std::string describe_keyspace(const json::object& keyspace) {
   const uint64_t partitions = get_number(keyspace, "partitions");
-  std::string text =
-      get_bytes(keyspace, "name") + ": " + get_bytes(keyspace, "state") + ", " +
-      (partitions == 0 ? "partitions: set by cluster.partitions"
-                       : std::to_string(partitions) + " partition" + (partitions == 1 ? "" : "s"));
+  std::string text = get_bytes(keyspace, "name") + ": " + get_bytes(keyspace, "state") + ", " +
+                     (partitions == 0 ? "partitions: set by cluster.partitions"
+                                      : pluralize(partitions, "partition"));
   if (get_flag(keyspace, "volatile")) {
     text += ", volatile";
   }
@@ -72,13 +72,22 @@ std::string describe_keyspace(const json::object& keyspace) {
   if (keyspace.contains("keys")) {
     const uint64_t bytes = get_number(keyspace, "bytes");
     const uint64_t saved_bytes = get_number(keyspace, "saved_bytes");
-    text += "; holds " + std::to_string(get_number(keyspace, "keys")) + " keys, " +
-            std::to_string(bytes) + " bytes";
+    text += "; holds " + pluralize(get_number(keyspace, "keys"), "key") + ", " +
+            pluralize(bytes, "byte");
     if (saved_bytes != 0) {
       text += " kept in " + std::to_string(bytes - saved_bytes);
     }
   }
   return text + "\n";
+}
+
+Result<uint64_t> parse_size_flag(std::string_view text, std::string_view flag) {
+  const std::optional<uint64_t> bytes = parse_size(text);
+  if (!bytes.has_value()) {
+    return Status(Code::kInvalidArgument,
+                  std::string(flag) + " must be a size, such as 4096 or 256MiB");
+  }
+  return *bytes;
 }
 
 // Copies the quota and compression flags into the request body. The value "none" becomes null,
@@ -95,7 +104,9 @@ Status put_settings_update(const Arguments& arguments, json::object& body) {
       body[name] = nullptr;
       continue;
     }
-    const Result<uint64_t> number = parse_unsigned_flag(*text, flag);
+    const Result<uint64_t> number = std::string_view(flag) == "--keys-max"
+                                        ? parse_unsigned_flag(*text, flag)
+                                        : parse_size_flag(*text, flag);
     RETURN_IF_ERROR(number);
     body[name] = *number;
   }
@@ -212,7 +223,7 @@ ExitCode list_keyspaces(CommandContext& context) {
 }
 
 constexpr FlagSpec kKeysMax = {"--keys-max", "N", "maximum number of keys, or 'none'"};
-constexpr FlagSpec kBytesMax = {"--bytes-max", "N",
+constexpr FlagSpec kBytesMax = {"--bytes-max", "SIZE",
                                 "maximum total size of keys and values, or 'none'"};
 constexpr FlagSpec kCompressAbove = {
     "--compress-above", "BYTES",
@@ -235,7 +246,7 @@ const Command kKeyspaceCommands[] = {
      "nodes share the load. Examples:\n"
      "  quorate keyspace create orders --keys-max 1000000\n"
      "  quorate keyspace create sessions --partitions 12\n"
-     "  quorate keyspace create pages --volatile --bytes-max 268435456\n"
+     "  quorate keyspace create pages --volatile --bytes-max 256MiB\n"
      "  quorate kv put 17 '{...}' --keyspace orders",
      kCreateFlags, 1, 1, create},
     {"list",
@@ -256,7 +267,7 @@ const Command kKeyspaceCommands[] = {
      status},
     {"configure", "NAME", "Change the quotas, the compression threshold or local reads.",
      "Lowering a quota deletes nothing. Writes are rejected until there is room. Examples:\n"
-     "  quorate keyspace configure orders --bytes-max 1073741824\n"
+     "  quorate keyspace configure orders --bytes-max 1GiB\n"
      "  quorate keyspace configure orders --keys-max none\n"
      "  quorate keyspace configure orders --compress-above 4096\n"
      "  quorate keyspace configure orders --local-reads on",

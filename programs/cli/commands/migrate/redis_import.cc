@@ -788,7 +788,7 @@ ExitCode run_copier(CommandContext& context, DatabaseCopier& copier) {
                                      {"deleted", copier.deleted},
                                      {"libraries", copier.libraries},
                                      {"failed", copier.failed}};
-  std::string text = std::to_string(copier.copied) + " keys";
+  std::string text = pluralize(copier.copied, "key");
   if (copier.libraries != 0) {
     text += " and " + std::to_string(copier.libraries) + " libraries";
   }
