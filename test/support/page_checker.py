@@ -43,7 +43,7 @@ NAMESPACES = ["unshare", *([] if os.getuid() == 0 else ["--map-root-user"]), "--
 SHELL_LOOP = ("set -m; while IFS= read -r -d '' -u {commands} __command; do "
               'eval "$__command"; echo $? >&{statuses}; done')
 START_CLUSTER = """
-(quorate dev --nodes 3 --data ../cluster >../cluster.log 2>&1 &)
+(quorate dev --nodes 3 --dir ../cluster >../cluster.log 2>&1 &)
 until grep -qs "ready: " ../cluster.log; do sleep 0.1; done"""
 
 
