@@ -35,7 +35,7 @@ TIMES_AND_IDS = [
     r"(\b\d[\d.]* ?(ns|µs|us|ms|s|min|h|d)\b ?)+",
     r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", r"\b[0-9a-f]{12,}\b"]
 ESCAPE_SEQUENCE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
-JOB_NOTICE = re.compile(r"(bash: line \d+: +\d+|\[\d+\][-+ ]) +(Killed|Terminated|Done|Exit).*")
+JOB_NOTICE = re.compile(r"(: line \d+: +\d+|\[\d+\][-+ ]) +(Killed|Terminated|Done|Exit).*")
 
 NAMESPACES = ["unshare", *([] if os.getuid() == 0 else ["--map-root-user"]), "--net", "--pid",
               "--kill-child", "--mount-proc", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
