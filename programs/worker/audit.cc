@@ -60,8 +60,8 @@ void print_audit_summary(const std::string& name, const verbs::AuditPage& audit,
   const uint64_t retries = attempts - std::min<uint64_t>(attempts, audit.tasks.size());
   std::cout << name << ": no test was lost, and none was counted twice\n  "
             << humanize(audit.submitted, "task") << " submitted; each has one accepted result\n  "
-            << humanize(attempts, "attempt") << "; " << humanize(retries)
-            << " were retries after a failure or the loss of a worker\n";
+            << humanize(attempts, "attempt") << ", including " << humanize(retries)
+            << " after a failure or the loss of a worker\n";
   if (late_results > 0) {
     std::cout << "  " << humanize(late_results, "result") << " came too late and did not count\n";
   }

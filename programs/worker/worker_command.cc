@@ -175,7 +175,7 @@ cli::ExitCode run_worker_command(cli::CommandContext& context) {
     context.io().error("quorate worker " + options->offer.name + ": " + line + "\n");
   };
   options->log("pool " + options->offer.pool + ", " + std::to_string(options->offer.cpu) +
-               (options->offer.cpu == 1 ? " processor" : " processors") + ", cluster at " +
+               (options->offer.cpu == 1 ? " CPU" : " CPUs") + ", cluster at " +
                options->client.nodes.front());
   const Status status = run_worker(*options);
   if (!status.ok()) {
