@@ -288,11 +288,11 @@ constexpr ConfigKeySpec kKeys[] = {
      set_count<&Config::node, 1, UINT32_MAX>},
     {"data", "path", "data", "The directory for the persistent data of this node.", set_data},
     {"zone", "word", "",
-     "The zone or region of this machine. With three zones or more, every group survives the loss "
+     "The zone or region of this host. With three zones or more, every group survives the loss "
      "of one zone.",
      set_name<&Config::zone>},
     {"host", "word", "",
-     "Name of this node's machine. Set it if several nodes share a machine, so that a group gets "
+     "Name of this node's host. Set it if several nodes share a host, so that a group gets "
      "at most one replica there.",
      set_name<&Config::host>},
     {"processes", "number", "1",
@@ -377,7 +377,7 @@ constexpr ConfigKeySpec kKeys[] = {
      "wildcard address, this node's address in cluster.nodes.",
      set_optional_address<&Config::raft_advertise>},
     {"raft.compress", "flag", "false",
-     "Compresses large messages to nodes in other zones. Saves traffic, and costs processor time.",
+     "Compresses large messages to nodes in other zones. Saves traffic, and costs CPU time.",
      set_flag<&Config::raft_compress>},
 
     {"cluster.id", "number", "1", "Nodes with different cluster ids refuse to talk to each other.",
@@ -398,11 +398,11 @@ constexpr ConfigKeySpec kKeys[] = {
      "command can combine any keys. Cannot be changed later.",
      set_count<&Config::cluster_partitions, 1, kSlots>},
     {"cluster.replication", "number", "",
-     "Number of replicas per group in a new cluster. Default: 3, or 5 with five or more machines. "
+     "Number of replicas per group in a new cluster. Default: 3, or 5 with five or more hosts. "
      "Change it later with 'quorate cluster set-replication'.",
      set_count<&Config::cluster_replication, 1, 9>},
     {"cluster.initial_size", "number", "",
-     "Number of machines of a new cluster, if some of them use cluster.join. The default of "
+     "Number of hosts of a new cluster, if some of them use cluster.join. The default of "
      "cluster.replication is chosen when all have joined.",
      set_count<&Config::cluster_initial_size, 1, limits::kNodesMax>},
     {"cluster.replace_after", "duration", "10m",
@@ -418,7 +418,7 @@ constexpr ConfigKeySpec kKeys[] = {
      set_text<&Config::tls_authority>},
     {"tls.certificate", "path", "",
      "PEM file with this node's certificate chain, instead of node-N.pem. It must name node-N and "
-     "this machine.",
+     "this host.",
      set_text<&Config::tls_certificate>},
     {"tls.key", "path", "", "PEM file with the key of the certificate, instead of node-N.key.",
      set_text<&Config::tls_key>},
@@ -428,11 +428,11 @@ constexpr ConfigKeySpec kKeys[] = {
      set_tls_clients},
 
     {"access.control", "flag", "false",
-     "Every request needs a user or token with sufficient rights. Only GET /healthz, /readyz, "
+     "Every request needs a user or token with sufficient permissions. Only GET /healthz, /readyz, "
      "/docs, /openapi.json and the files of the console stay open.",
      set_flag<&Config::access_control>},
     {"access.root_token_file", "path", "",
-     "File with the root token, a secret of at least 32 characters that has all rights. You need "
+     "File with the root token, a secret of at least 32 characters that has all permissions. You need "
      "it to create the first user, and this node uses it to join a cluster.",
      set_text<&Config::access_root_token_file>},
     {"access.audit_log_max", "size", "1GiB",
@@ -470,7 +470,7 @@ constexpr ConfigKeySpec kKeys[] = {
 
     {"storage.sync", "word", "always",
      "always: writes are on disk before they are acknowledged. interval, never: a power cut on a "
-     "majority of the machines can lose acknowledged writes.",
+     "majority of the hosts can lose acknowledged writes.",
      set_sync},
     {"storage.sync_interval", "duration", "10ms",
      "Time between two syncs if storage.sync = interval.", set_duration<&Config::sync_interval>},
@@ -496,7 +496,7 @@ constexpr ConfigKeySpec kKeys[] = {
     {"storage.spill_max", "size", "auto",
      "Limit for the values of keys that move to disk when memory is short. Above it, the memory "
      "fills up, and the node refuses writes. auto means ten times the memory limit, or less if the "
-     "disk is small. 0 keeps all values in memory. The limit is split evenly among the machine's "
+     "disk is small. 0 keeps all values in memory. The limit is split evenly among the host's "
      "processes.",
      set_spill_max},
     {"storage.spill_memory_percent", "number", "75",
@@ -506,8 +506,8 @@ constexpr ConfigKeySpec kKeys[] = {
      set_count<&Config::spill_memory_percent, 0, 80>},
     {"memory.state_max", "size", "auto",
      "Memory limit for stored data. Above it, the node evicts keys or refuses writes that need "
-     "more memory. auto means half of the machine's or container's RAM, and any value is capped at "
-     "three quarters of that RAM. The limit is split evenly among the machine's processes. CONFIG "
+     "more memory. auto means half of the host's or container's RAM, and any value is capped at "
+     "three quarters of that RAM. The limit is split evenly among the host's processes. CONFIG "
      "SET maxmemory overrides this setting.",
      set_state_memory},
     {"loop.spin", "duration", "0s",

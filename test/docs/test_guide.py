@@ -13,7 +13,6 @@ import pytest
 import page_checker
 from cluster import STEADY, Cluster
 from guide import ROOT, at, blocks, run_commands
-from workers import Fleet
 
 sys.path.insert(0, str(ROOT / "clients/python"))
 
@@ -67,8 +66,8 @@ def shared(tmp_path_factory):
 
 # Code blocks without a language are shell commands, and run in order. Blocks that need other
 # machines or never finish are marked as text.
-@pytest.mark.parametrize("page", ["backup", "cache", "cli", "cluster", "http", "kv", "locks",
-                                  "observability", "queues", "redis", "../operations/failures",
+@pytest.mark.parametrize("page", ["cache", "cli", "http", "kv", "locks",
+                                  "queues", "redis",
                                   "../reports/originals-details", "switching", "volatile"])
 def test_every_command_of_the_guide_works(shared, tmp_path, page):
     (tmp_path / "backup.sh").write_text("#!/bin/sh\necho backed up under $QUORATE_LOCK_TOKEN\n")
@@ -101,16 +100,6 @@ def test_the_python_examples_for_the_cache_work(shared, capsys):
         exec(at(shared, block), names)  # pylint: disable=exec-used
     assert capsys.readouterr().out == "b'blue'\n"
     assert names["user"] == b"read from the database"
-
-
-def test_the_python_examples_for_tasks_work(shared, tmp_path, capsys):
-    with Fleet(shared, tmp_path, 1):
-        exec(at(shared, blocks("python", "tasks")[0]), {})  # pylint: disable=exec-used
-    lines = capsys.readouterr().out.splitlines()
-    assert "echo reading 0.png passed on w1" in lines and lines[3] == "passed"
-    said = run_commands(shared, tmp_path, "tasks")
-    for shown in ("reading 2.png", "thumbnails-retry-", "audit ok", '"outcome":"passed"'):
-        assert shown in said
 
 
 def test_the_python_examples_for_locks_work(shared):

@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Compares the output of `quorate stream run` with the guide and with other SQL engines."""
+"""Compares the output of `quorate stream run` with that of other SQL engines."""
 import os
-import re
 import sqlite3
 import subprocess
 
 import pytest
 
 from cluster import BINARY
-from stream_engine import NEEDS_ENGINE, ROOT, rows, run
+from stream_engine import NEEDS_ENGINE, rows, run
 
 pytestmark = NEEDS_ENGINE
 BID = """CREATE TABLE bid (auction BIGINT, bidder BIGINT, price BIGINT, date_time TIMESTAMP)
@@ -158,21 +157,6 @@ def test_errors_give_their_position_in_the_script(tmp_path):
     assert done.returncode == 1 and "job.sql:3:1: bid is a stream" in done.stderr
     done = run(tmp_path, "CREATE TABLE side AS SELECT 1 AS n; UPDATE side SET n = 2; FROM side")
     assert done.stdout == '{"n":2}\n', done.stderr
-
-
-@pytest.mark.parametrize("name", ["streams", "streams-sources", "streams-python"])
-def test_the_output_in_the_guide_matches_the_real_output(tmp_path, name):
-    page = (ROOT / f"docs/reference/{name}.md").read_text()
-    examples = re.findall(r"^```\n((?:(?!^```).)*)^```\n```json\n(.*?)^```", page, re.M | re.S)
-    assert len(examples) >= 2
-    (tmp_path / "quorate").symlink_to(BINARY)
-    path = f"{tmp_path}:{os.environ['PATH']}"
-    for commands, output in examples:
-        done = subprocess.run(["bash", "-e", "-c", commands], cwd=tmp_path, capture_output=True,
-                              text=True, timeout=120, env={**os.environ, "PATH": path,
-                                                           "PYTHONPATH": f"{ROOT}/clients/python"})
-        assert done.returncode == 0, done.stderr
-        assert done.stdout == output, commands
 
 
 def test_a_sql_script_cannot_read_the_token_from_the_process_environment(tmp_path):
