@@ -265,7 +265,7 @@ void print_next_steps(const ClusterInitSpec& cluster) {
         << "Warning: with fewer than three nodes, the loss of one stops the cluster. Separate "
            "the hosts of different nodes by spaces, not by commas.\n";
   }
-  std::cerr << "Copy each folder to its machine, and run its script 'install' there as root:\n";
+  std::cerr << "Copy each directory to its host, and run its script 'install' there as root:\n";
   for (const auto& [node, hosts] : cluster.machines) {
     std::cerr << "  " << cluster.folder(node) << "  to  " << hosts.front() << "\n";
   }
@@ -274,7 +274,7 @@ void print_next_steps(const ClusterInitSpec& cluster) {
   }
   std::cerr << "To use the command line, run: . " << cluster.directory << "/client.env\n"
             << "Redis clients must trust " << cluster.directory << "/ca.pem.\n"
-            << "This URL contains the root token, which has all rights:\n";
+            << "This URL contains the root token, which has all permissions:\n";
   std::cout << "rediss://default:" << cluster.root_token << "@"
             << cluster.address(1, kInitRespPort).text() << "\n";
 }
@@ -511,13 +511,13 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
     return report_failure(status);
   }
   std::cerr
-      << "Copy this folder to " << cluster.machines[node].front()
+      << "Copy this directory to " << cluster.machines[node].front()
       << ", and run its script 'install' there as root. The node then joins.\n"
          "Add it to the load balancer, to Prometheus, and to QUORATE_NODES of the archiver.\n";
   if (replaced != 0) {
     std::cerr << "Run 'quorate cluster delete-node " << replaced
-              << "', with --force if that machine is lost.\n"
-                 "If the new machine has the same name, do that first.\n";
+              << "', with --force if that host is lost.\n"
+                 "If the new host has the same name, do that first.\n";
   }
   std::cout << cluster.folder(node) << "\n";
   return 0;

@@ -432,8 +432,8 @@ constexpr ConfigKeySpec kKeys[] = {
      "/docs, /openapi.json and the files of the console stay open.",
      set_flag<&Config::access_control>},
     {"access.root_token_file", "path", "",
-     "File with the root token, a secret of at least 32 characters that has all permissions. You need "
-     "it to create the first user, and this node uses it to join a cluster.",
+     "File with the root token, a secret of at least 32 characters that has all permissions. You "
+     "need it to create the first user, and this node uses it to join a cluster.",
      set_text<&Config::access_root_token_file>},
     {"access.audit_log_max", "size", "1GiB",
      "Maximum size of the audit log of each process. Above it, the oldest files are removed. "

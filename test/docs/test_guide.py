@@ -10,6 +10,7 @@ import threading
 
 import pytest
 
+import kafka_server
 import page_checker
 from cluster import STEADY, Cluster
 from guide import ROOT, at, blocks, run_commands
@@ -53,6 +54,11 @@ def test_a_page_shows_the_real_output_of_its_commands(own_network, gate_results,
 @pytest.mark.soak
 @pytest.mark.parametrize("page", pages_checked_in("soak"))
 def test_a_page_that_needs_more_than_a_cluster_shows_the_real_output(own_network, tmp_path, page):
+    if "kafka_server.py" in (ROOT / page).read_text():
+        try:
+            kafka_server.jars()  # the page cannot download Kafka, because it has its own network
+        except kafka_server.Missing as lack:
+            pytest.skip(str(lack))
     if failure := first_failure(page, tmp_path):
         pytest.fail(failure, pytrace=False)
 
