@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Only {{ $value }} nodes respond, which is not a majority"
-          action: "Start the other nodes, or repair the network. If their data is lost, see 'A majority is lost for good' in docs/operations/failures.md. Delete removed nodes from the targets."
+          action: "Start the other nodes, or repair the network. If their data is lost, see 'A majority is permanently lost' in docs/operations/failures.md. Delete removed nodes from the targets."
       - alert: QuorateAllNodesDown
         expr: absent(up{job="quorate"} == 1)
         for: 15s

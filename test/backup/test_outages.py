@@ -54,7 +54,7 @@ def test_the_data_of_one_surviving_node_is_restored_into_a_new_cluster(directory
         address = f"127.0.0.1:{left.http}"
         seen = subprocess.run([BINARY, "cluster", "status", "--node", address],
                               capture_output=True, text=True, timeout=60, check=False)
-        assert seen.returncode == 3 and "A majority is lost for good" in seen.stdout, seen
+        assert seen.returncode == 3 and "A majority is permanently lost" in seen.stdout, seen
         seen = subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{lost[0].http}"],
                               capture_output=True, text=True, timeout=60, check=False)
         assert "does not know the members" in seen.stdout and "upgrade" not in seen.stdout, seen

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the examples of the guide against a test cluster.
+"""Runs the commands of the README, the guide and the reference, and compares their output.
 
 The C++ examples are compiled by the ctest test examples.guide.
 """
@@ -8,10 +8,9 @@ import re
 
 import pytest
 
+import kafka_server
 import page_checker
-from cluster import STEADY, Cluster
-from guide import ROOT, at, blocks, run_commands
-from workers import Fleet
+from page_checker import ROOT
 
 CHECKS = {str(page.relative_to(ROOT)): found[1]
           for page in sorted([ROOT / "README.md", *ROOT.glob("docs/*/*.md")])
@@ -48,35 +47,18 @@ def test_a_page_shows_the_real_output_of_its_commands(own_network, gate_results,
 @pytest.mark.soak
 @pytest.mark.parametrize("page", pages_checked_in("soak"))
 def test_a_page_that_needs_more_than_a_cluster_shows_the_real_output(own_network, tmp_path, page):
+    if "kafka_server.py" in (ROOT / page).read_text():
+        try:
+            kafka_server.jars()  # the page cannot download Kafka, because it has its own network
+        except kafka_server.Missing as lack:
+            pytest.skip(str(lack))
     if failure := first_failure(page, tmp_path):
         pytest.fail(failure, pytrace=False)
 
 
-@pytest.fixture(scope="module")
-def shared(tmp_path_factory):
-    usual = {**STEADY, "cluster.partitions": 1}
-    with Cluster(tmp_path_factory.mktemp("guide") / "cluster", settings=usual) as made:
-        yield made.start()
-
-
-# Code blocks without a language are shell commands, and run in order. Blocks that need other
-# machines or never finish are marked as text.
-@pytest.mark.parametrize("page", ["backup", "cluster", "observability", "../operations/failures",
-                                  "../reports/originals-details"])
-def test_every_command_of_the_guide_works(shared, tmp_path, page):
-    said = run_commands(shared, tmp_path, page, "quorate kv delete-range --all")
-    for shown in SHOWN.get(page, []):
-        assert shown in said
-
-
-SHOWN = {"../reports/originals-details": ["LEADER UPTIME", '"job_id":']}
-
-
-def test_the_python_examples_for_tasks_work(shared, tmp_path, capsys):
-    with Fleet(shared, tmp_path, 1):
-        exec(at(shared, blocks("python", "tasks")[0]), {})  # pylint: disable=exec-used
-    lines = capsys.readouterr().out.splitlines()
-    assert "echo reading 0.png passed on w1" in lines and lines[3] == "passed"
-    said = run_commands(shared, tmp_path, "tasks")
-    for shown in ("reading 2.png", "thumbnails-retry-", "audit ok", '"outcome":"passed"'):
-        assert shown in said
+def test_every_page_of_the_guide_shows_output_that_a_test_checks():
+    for page in set(ROOT.glob("docs/guide/*.md")) - {ROOT / "docs/guide/README.md"}:
+        check = CHECKS[str(page.relative_to(ROOT))]
+        assert check in ("gate", "soak") or page.name in (ROOT / check).read_text(), page
+        blocks = page_checker.blocks_of(page.read_text())
+        assert any(step.output for block in blocks for step in block), page
