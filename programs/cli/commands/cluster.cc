@@ -125,7 +125,7 @@ std::string summary(const json::object& status) {
     text +=
         "A group without a leader cannot be read or written until a majority of its nodes is up.\n"
         "Start the missing nodes, and do not delete any data directory. If a majority is lost,\n"
-        "see 'A majority is lost for good' in "
+        "see 'A majority is permanently lost' in "
         "docs/operations/failures.md.\n";
   }
   if (const uint64_t damage_count = get_number(status, "start_damages"); damage_count > 0) {
