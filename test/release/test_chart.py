@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The templates of the Helm chart and its script, without Kubernetes. Only the soak needs Helm."""
+import concurrent.futures
 import os
 import pathlib
 import re
@@ -9,7 +10,7 @@ import types
 import pytest
 import yaml
 
-from cluster import BINARY, STEADY, Cluster
+from cluster import BINARY, STEADY, Cluster, free_port
 from containers import require, run
 from membership import ask, wait_for_status
 
@@ -43,6 +44,7 @@ def script(monkeypatch, tmp_path):
     exec((CHART / "membership.py").read_text(), vars(module))  # pylint: disable=exec-used
     module.DATA, module.TOKEN_FILE = tmp_path, tmp_path / "token"
     module.TOKEN_FILE.write_text("unused")
+    module.EMPTY_VOLUME_PORT = free_port()
     return module
 
 
@@ -64,20 +66,33 @@ def test_an_empty_volume_gets_a_number_that_was_not_removed(script, directory, c
     assert script.node_number(3, peers) == 104  # a restart needs no cluster
 
 
+def test_empty_founders_wait_until_the_later_pods_are_known_to_be_empty_too(script):
+    script.cluster_status = lambda *_: {}
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        founder = pool.submit(script.node_number, 0, [], ["127.0.0.1"])
+        is_waiting = not concurrent.futures.wait([founder], timeout=1).done
+        with script.listen_on_all_addresses(script.EMPTY_VOLUME_PORT):
+            assert founder.result() == 1
+    assert is_waiting
+
+
 FIVE = {"replication": 5, "nodes": [
-    {"id": number, "state": state, "raft": f"{host}:9001"} for number, state, host in [
+    {"id": number, "state": state, "raft": f"{host}:9001", "alive": True}
+    for number, state, host in [
         (1, "active", "db-0.db-nodes"), (2, "active", "db-1.db-nodes"),
         (3, "active", "db-2.db-nodes"), (4, "removed", "db-3.db-nodes"),
         (104, "active", "db-3.db-nodes"), (5, "draining", "db-4.db-nodes"),
         (6, "active", "other-7.example")]]}
+FIVE_STOPPED = {**FIVE, "nodes": [{**node, "alive": False} for node in FIVE["nodes"]]}
 
 
 @pytest.mark.parametrize("current, replicas, status, commands", [
     (5, 3, FIVE, ["set-replication 3", "delete-node 104", "delete-node 5"]),
     (5, 4, {**FIVE, "replication": 3}, ["delete-node 5"]),
     (4, 4, {**FIVE, "replication": 3}, ["delete-node 5"]),  # after 'kubectl scale'
+    (3, 4, {**FIVE, "replication": 3}, ["delete-node 5"]),
     (5, 3, {}, []),
-    (6, 5, FIVE, None), (3, 4, FIVE, None), (3, 5, {}, None), (3, 3, {}, None)])
+    (6, 5, FIVE, None), (3, 4, FIVE_STOPPED, None), (3, 5, {}, None), (3, 3, {}, None)])
 def test_the_scale_check_refuses_only_to_stop_members(script, current, replicas, status, commands):
     script.cluster_status = lambda _: status
     with pytest.MonkeyPatch.context() as patch:
@@ -112,6 +127,7 @@ def settings_of(*values):
     ("image.repository=", "set image.repository"), ("replicas=1", "at least 3"),
     ("replicas=10", "covers 9 nodes"), ("taskWorkers.replicas=1", "taskWorkers.tokenSecret"),
     ("podMonitor.enabled=true", "podMonitor.tokenSecret"),
+    ("image.tag=0.3.0", "have no HAProxy"),
     ("balancer=null", "use --reset-then-reuse-values"),
     ("settings.tls.clients=required", "no client certificates"),
     (r"settings.tls\.clients=required", "no client certificates"),

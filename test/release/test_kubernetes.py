@@ -51,7 +51,7 @@ class Site:
     def shell(self, script):
         return run(*self.lab.command("bash", "-eo", "pipefail", "-c", script), cwd=self.lab.folder)
 
-    def follow_guide(self, text, backup="quorate-Wed.qb"):
+    def follow_guide(self, text, backup="quorate-20270106-031500.qb"):
         """Runs the guide's block that contains this text, and returns its last output. An output
         that differs from the page fails only the last test, so that the others still run."""
         block, = (steps for steps in GUIDE if any(text in step.command for step in steps))
@@ -59,7 +59,7 @@ class Site:
         with Shell(self.home, os.environ, self.lab.command()) as shell:
             for step in block:
                 command = step.command.replace("registry.example.com", "localhost")
-                command = command.replace("quorate-Wed.qb", backup)
+                command = command.replace("quorate-20270106-031500.qb", backup)
                 if failure := shell.check(dataclasses.replace(step, command=command)):
                     print(failure)
                     self.differences.append(failure)
@@ -252,7 +252,7 @@ def test_the_restore_job_brings_a_backup_into_a_new_cluster(site):
     site.follow_guide("cronjob/quorate-backup")
     site.follow_guide("helm uninstall")
     site.wait_for_nodes(1, 2, 3, 4)
-    newest = re.search(r"quorate-\w+\.qb", site.follow_guide("job list-backups"))[0]
+    newest = re.search(r"quorate-[\d-]+\.qb", site.follow_guide("job list-backups"))[0]
     site.follow_guide("FILE=", newest)
     site.check_ledgers()
 

@@ -6,12 +6,14 @@
 
 RELEASE and NAMESPACE name the release. SEEDS has the HTTP addresses of its first three pods.
 """
+import contextlib
 import itertools
 import json
 import os
 import pathlib
 import re
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -20,6 +22,8 @@ FOUNDERS = 3
 # A node number is never reused, so pod 3 runs node 4, after its removal node 104, and so on.
 # The template of the certificate has the same step.
 NUMBER_STEP = 100
+# A pod that is not a founder listens on this port while it waits with an empty volume.
+EMPTY_VOLUME_PORT = 9002
 DATA = pathlib.Path("/data")
 TOKEN_FILE = "/private/root.token"
 
@@ -31,8 +35,11 @@ def start_node(flags):
     pathlib.Path(TOKEN_FILE).write_bytes(pathlib.Path("/root-token/token").read_bytes())
     pod, seeds = os.environ["HOSTNAME"], os.environ["SEEDS"].split(",")
     ordinal = int(pod.rpartition("-")[2])
-    number = node_number(ordinal, seeds[:ordinal] + seeds[ordinal + 1:])
-    host = f"{pod}.{seeds[0].partition('.')[2].partition(':')[0]}"
+    domain = seeds[0].partition(".")[2].partition(":")[0]
+    later_pods = [f"{os.environ['RELEASE']}-{each}.{domain}"
+                  for each in range(FOUNDERS, int(os.environ["QUORATE_CLUSTER_INITIAL_SIZE"]))]
+    number = node_number(ordinal, seeds[:ordinal] + seeds[ordinal + 1:], later_pods)
+    host = f"{pod}.{domain}"
     os.environ.update(QUORATE_NODE=str(number), QUORATE_RAFT_ADVERTISE=f"{host}:9001",
                       QUORATE_HTTP_ADVERTISE=f"{host}:8001", QUORATE_RESP_ADVERTISE=f"{host}:7001")
     if number <= FOUNDERS:
@@ -44,15 +51,18 @@ def start_node(flags):
     os.execvp("quorate", ["quorate", "server", *flags])
 
 
-def node_number(ordinal, peers):
+def node_number(ordinal, peers, later_pods=()):
     """A volume keeps its number. An empty one gets the pod's first number that is not removed."""
     record, is_empty = DATA / "node-number", not (DATA / "wal").exists()
-    # A founder cannot wait for the cluster, which may not exist yet.
-    while not (status := cluster_status(peers, "--token", f"@{TOKEN_FILE}")):
-        if ordinal < FOUNDERS or not is_empty:
-            break
-        say("waiting until one of the first three nodes is ready")
-        time.sleep(2)
+    if not is_empty:
+        status = cluster_status(peers, "--token", f"@{TOKEN_FILE}")
+    elif ordinal < FOUNDERS:
+        status = wait_for_cluster(peers, lambda: all(map(has_empty_volume, later_pods)),
+                                  "waiting for a ready node, or for all pods to start empty")
+    else:
+        with listen_on_all_addresses(EMPTY_VOLUME_PORT):
+            status = wait_for_cluster(peers, lambda: False,
+                                      "waiting until one of the first three nodes is ready")
     removed = {node["id"] for node in status.get("nodes", []) if node["state"] == "removed"}
     if is_empty:
         number = next(n for n in itertools.count(ordinal + 1, NUMBER_STEP) if n not in removed)
@@ -69,22 +79,44 @@ def node_number(ordinal, peers):
     return number
 
 
+def wait_for_cluster(peers, may_found, message):
+    """Returns the status of the cluster, or {} if this pod may help to found a new one. The servers
+    ask only the other founders, so they would miss the data of a later pod that is down."""
+    while not (status := cluster_status(peers, "--token", f"@{TOKEN_FILE}")) and not may_found():
+        say(message)
+        time.sleep(2)
+    return status
+
+
+def listen_on_all_addresses(port):
+    """Nobody accepts the connections. The backlog holds more than can arrive before a restart."""
+    has_ipv6 = socket.has_dualstack_ipv6()
+    return socket.create_server(("", port), family=socket.AF_INET6 if has_ipv6 else socket.AF_INET,
+                                backlog=socket.SOMAXCONN, dualstack_ipv6=has_ipv6)
+
+
+def has_empty_volume(host):
+    with contextlib.suppress(OSError), socket.create_connection((host, EMPTY_VOLUME_PORT), 3):
+        return True
+    return False
+
+
 def check_scale():
     """Returns the lines that explain a refusal, or none."""
     replicas, current = int(os.environ["REPLICAS"]), int(os.environ.get("CURRENT_REPLICAS", "0"))
-    if replicas > current:
-        return []
     release = os.environ["RELEASE"]
     notes = ["To skip this check, upgrade with --set scaleCheck=false, or roll back with "
              "--no-hooks.", "A refused rollback stays pending, and blocks upgrades. To cancel it:",
              kubectl(f"delete secret -l owner=helm,name={release},status=pending-rollback")]
     if not (status := cluster_status(os.environ["SEEDS"].split(","))):
-        if replicas == current:  # this may be the rollback that repairs the cluster
+        if replicas >= current:  # this may be the rollback that repairs the cluster
             return []
         return [f"Refusing replicas={replicas}: no ready node says who the members are.", *notes]
     stranded = [node["id"] for node in status["nodes"] if node["state"] != "removed"
                 and (found := re.match(rf"{re.escape(release)}-(\d+)\.", node["raft"]))
-                and int(found[1]) >= replicas]
+                and int(found[1]) >= replicas
+                # After 'kubectl scale', a higher value can still stop pods.
+                and (replicas <= current or node["alive"])]
     if not stranded:
         return []
     commands = [f"set-replication {replicas}"] if status["replication"] > replicas else []

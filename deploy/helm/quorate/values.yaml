@@ -89,7 +89,7 @@ streamWorkers:
     requests: {cpu: "1", memory: 2Gi}
     limits: {memory: 2Gi}
 
-# Writes one file for each day of the week to a volume of its own.
+# Writes a file every night to its own volume, and then deletes those that are older than a week.
 backup:
   enabled: false
   schedule: "15 3 * * *"

@@ -26,10 +26,12 @@ spec:
     - {name: tmp, emptyDir: {}}
 {{- end }}
 
+{{- /* No file is overwritten, because a backup may be made after the damage. */}}
 {{- define "quorate.backupScript" -}}
-file=/backup/quorate-$(date +%a).qb
+file=/backup/quorate-$(date -u +%Y%m%d-%H%M%S).qb
 quorate backup "$file"
 quorate backup verify "$file"
+find /backup -maxdepth 1 -name 'quorate-*.qb' -mtime +6 -delete
 {{- end }}
 
 {{- /* There is no default file, because the newest one may be a backup of the damage. */}}
@@ -44,6 +46,9 @@ quorate restore "/backup/$FILE" $OPTIONS
 
 {{- if .Values.backup.enabled }}
 {{- $name := .Release.Name }}
+{{- if gt (len $name) 44 }}
+{{- fail "with backups, the name of the release must have at most 44 characters" }}
+{{- end }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -57,7 +62,7 @@ spec:
   resources: {requests: {storage: {{ .Values.backup.size }}}}
 ---
 # Many storage classes bind a claim only for its first pod, and 'helm install --wait' waits for that.
-# This job writes no backup, which after a reinstallation would replace a good one with an empty one.
+# This job writes no backup, because after a reinstallation the cluster is still empty.
 {{- $pod := include "quorate.backupPod" (list . "backup" .Values.backup.resources "test -w /backup") }}
 apiVersion: batch/v1
 kind: Job

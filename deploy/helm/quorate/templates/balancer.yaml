@@ -7,7 +7,7 @@
 {{- define "quorate.haproxy" -}}
 {{- $hosts := list }}
 {{- range until (int (max .Values.replicas (include "quorate.nodesMax" .))) }}
-{{- $hosts = append $hosts (printf "%s-%d.%s.svc.${CLUSTER_DOMAIN}" $.Release.Name . $.Release.Namespace) }}
+{{- $hosts = append $hosts (printf "%s-pod-%d.%s.svc.${CLUSTER_DOMAIN}" $.Release.Name . $.Release.Namespace) }}
 {{- end -}}
 global
     maxconn 8000
@@ -69,6 +69,9 @@ backend node{{ add1 $ordinal }}
 {{- end }}
 
 {{- if .Values.balancer.enabled }}
+{{- if regexMatch "^0\\.[0-3]\\." (toString .Values.image.tag) }}
+{{- fail "the images before 0.4.0 have no HAProxy; remove image.tag, or set balancer.enabled=false" }}
+{{- end }}
 {{- $name := .Release.Name }}
 {{- range until (int .Values.replicas) }}
 ---
@@ -76,7 +79,7 @@ backend node{{ add1 $ordinal }}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}-{{ . }}
+  name: {{ $name }}-pod-{{ . }}
 spec:
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: {{ $name }}-{{ . }}}
@@ -116,7 +119,7 @@ spec:
           args:
             - |
               # HAProxy does not use search domains.
-              export CLUSTER_DOMAIN=$(sed -n 's/^search.* svc\.\([^ ]*\).*/\1/p' /etc/resolv.conf)
+              export CLUSTER_DOMAIN=$(grep ^search /etc/resolv.conf | tr ' ' '\n' | sed -n 's/^svc\.//p' | head -n 1)
               exec haproxy -W -f /config/haproxy.cfg
           env:
             # A new configuration replaces the pods.

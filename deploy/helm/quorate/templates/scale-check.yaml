@@ -3,9 +3,9 @@
        An upgrade runs it only if it lowers the number of pods. A rollback runs the hooks that were
        rendered with its target revision, so there the script compares the numbers. */}}
 {{- $name := .Release.Name }}
-{{- $pods := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
 {{- $configured := dig "data" "replicas" 0 (lookup "v1" "ConfigMap" .Release.Namespace $name) }}
-{{- $checksUpgrade := and .Values.scaleCheck (lt (int64 .Values.replicas) (max $pods $configured)) }}
+{{- $pods := dig "spec" "replicas" $configured (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
+{{- $checksUpgrade := and .Values.scaleCheck (lt (int64 .Values.replicas) (int64 $pods)) }}
 apiVersion: batch/v1
 kind: Job
 metadata:
