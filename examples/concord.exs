@@ -32,7 +32,7 @@ defmodule Concord do
   def get(key, options \\ []) do
     prefix =
       case Keyword.get(options, :consistency, :strong) do
-        :strong -> []
+        level when level in [:strong, :leader] -> []
         :eventual -> ["READ", "EVENTUAL"]
       end
 

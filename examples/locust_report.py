@@ -51,15 +51,19 @@ def main(cluster, seconds):
         print(f"{name:20} {row['num_requests']:8} {row['num_failures']:9} {mean:9.1f} "
               f"{REPORT[name][0]:27} {REPORT[name][1]:9}")
     failures = sum(row["num_failures"] for row in routes.values())
-    print(f"\n{failures} requests have failed. The means include the pause for the election.")
+    print(f"\n{failures} requests have failed. Only one that is under way during the crash can.\n"
+          "The means include the pause for the election.")
 
     queues = cluster.call(1, "/v1/queues")["queues"]
-    sent = routes["POST /queue/produce"]["num_requests"]
+    # The queues may have a few more: Locust does not count the last requests before it stops.
+    produce = routes["POST /queue/produce"]
+    sent = produce["num_requests"] - produce["num_failures"]
     consumed, waiting = (sum(queue[count] for queue in queues)
                          for count in ("acknowledged", "waiting"))
-    print(f"Of {sent} messages, {consumed} were consumed and {waiting} are waiting: "
-          f"{sent - consumed - waiting} were lost.")
-    assert failures == 0 and sent == consumed + waiting
+    lost = max(sent - consumed - waiting, 0)
+    print(f"Locust counted {sent} accepted messages. {consumed} were consumed and {waiting} are "
+          f"waiting, so {lost} were lost.")
+    assert failures <= USERS and lost == 0
 
 
 if __name__ == "__main__":

@@ -36,9 +36,9 @@ def test_the_mesi_example_prints_the_expected_cache_states(directory):
 
 
 @pytest.mark.skipif(not LOCUST.exists(), reason="./dev pytest installs Locust")
-def test_the_locust_load_test_has_no_failed_requests(directory):
+def test_the_locust_load_test_loses_no_message_in_a_crash(directory):
     said = output_of(sys.executable, "locust_report.py", "3", TMPDIR=directory)
-    assert "Killed node" in said and "\n0 requests have failed" in said and " 0 were lost" in said
+    assert "Killed node" in said and " 0 were lost" in said
 
 
 @pytest.mark.soak

@@ -77,13 +77,13 @@ def test_empty_founders_wait_until_the_later_pods_are_known_to_be_empty_too(scri
 
 
 FIVE = {"replication": 5, "nodes": [
-    {"id": number, "state": state, "raft": f"{host}:9001", "alive": True}
+    {"id": number, "state": state, "raft": f"{host}:9001", "alive": "yes"}
     for number, state, host in [
         (1, "active", "db-0.db-nodes"), (2, "active", "db-1.db-nodes"),
         (3, "active", "db-2.db-nodes"), (4, "removed", "db-3.db-nodes"),
         (104, "active", "db-3.db-nodes"), (5, "draining", "db-4.db-nodes"),
         (6, "active", "other-7.example")]]}
-FIVE_STOPPED = {**FIVE, "nodes": [{**node, "alive": False} for node in FIVE["nodes"]]}
+FIVE_STOPPED = {**FIVE, "nodes": [{**node, "alive": "no"} for node in FIVE["nodes"]]}
 
 
 @pytest.mark.parametrize("current, replicas, status, commands", [

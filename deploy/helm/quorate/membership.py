@@ -116,7 +116,7 @@ def check_scale():
                 and (found := re.match(rf"{re.escape(release)}-(\d+)\.", node["raft"]))
                 and int(found[1]) >= replicas
                 # After 'kubectl scale', a higher value can still stop pods.
-                and (replicas <= current or node["alive"])]
+                and (replicas <= current or node["alive"] == "yes")]
     if not stranded:
         return []
     commands = [f"set-replication {replicas}"] if status["replication"] > replicas else []

@@ -27,7 +27,7 @@ export function History<Name extends string>({ object, seen, counters = [], clas
   }
   return (
     <>
-      {!history && refusal && <p class="second caption">These charts start with this page. The node keeps the history of only the 100 most active queues and jobs.</p>}
+      {!history && refusal && <p class="second caption">These charts start with this page. A node keeps the history of only the 100 most active queues and jobs, and only since its own start.</p>}
       <div class={`card charts low ${more}`}>{children(line)}</div>
     </>
   )
