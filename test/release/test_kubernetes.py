@@ -63,6 +63,7 @@ class Site:
                 if failure := shell.check(dataclasses.replace(step, command=command)):
                     print(failure)
                     self.differences.append(failure)
+            print(*shell.last_output, sep="\n")
             return "\n".join(shell.last_output)
 
     def quorate(self, *words):
