@@ -41,6 +41,25 @@ def home_leader(cluster):
 
 # ---- subscribers --------------------------------------------------------------------------------
 
+def test_a_read_after_a_subscription_sees_the_write_whose_message_it_has_missed(directory):
+    """Celery waits for a result in this way, over two connections."""
+    with Cluster(directory, settings={**STEADY, **ONE_PARTITION}) as cluster:
+        leader, followers = home_leader(cluster.start().wait_settled())
+        worker, subscriber, reader = (Link(leader, "get result") for _ in range(3))
+        for node in followers:
+            node.pause()  # keeps the write in flight
+        worker.send("multi", "set result 42", "publish result 42", "exec")
+        assert reader.ask("ping") == reader.ask("ping")  # the node has now read that connection
+        subscriber.send("subscribe result")
+        assert reader.ask("ping") == reader.ask("ping")
+        reader.send("get result")
+        assert Link(leader).ask("ping") == "PONG"
+        for node in followers:
+            node.resume()
+        assert [worker.read() for _ in range(4)][-1] == ["OK", 0]
+        assert reader.read() == "42"
+
+
 def test_messages_reach_the_subscribers_of_all_nodes(shared):
     plain = Link(shared.nodes[1], "subscribe news")
     pattern = Link(shared.nodes[2], "hello 3", "psubscribe n*")

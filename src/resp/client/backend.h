@@ -75,9 +75,11 @@ struct Backend {
   // Called before the reply to a write is sent, so that CLIENT TRACKING can recognize the
   // connection's own changes. May be empty.
   std::function<void(uint64_t connection, const WrittenRevisions& write)> on_written = {};
-  // While `pending_subscription_batches` is not zero, a write must ask this function first; see
-  // SubscriptionRegistrar::try_admit_write().
-  std::function<bool(kv::KeyspaceId, GroupId, UniqueFunction<void()> resume)> try_admit_write = {};
+  // While `pending_subscription_batches` is not zero, a request must ask this function first; see
+  // SubscriptionRegistrar::try_admit().
+  enum class RequestKind : uint8_t { kRead, kWrite };
+  std::function<bool(kv::KeyspaceId, GroupId, RequestKind, UniqueFunction<void()> resume)>
+      try_admit = {};
   size_t pending_subscription_batches = 0;
   // Called with the commands that the scripts of a request have called. May be empty.
   std::function<void(const redis::ScriptCallCount& calls)> on_script_calls = {};

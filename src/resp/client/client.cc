@@ -436,7 +436,7 @@ bool Client::must_wait_for_subscriptions(kv::KeyspaceId keyspace, Arguments keys
                          connection = connection_.shared_from_this()] {
       connection->finish(ticket, [](ReplyWriter&) {});
     };
-    if (context_.try_admit_write(this->keyspace(), group, resume)) {
+    if (context_.try_admit(this->keyspace(), group, Backend::RequestKind::kWrite, resume)) {
       return false;
     }
     (void)connection_.begin_reply(nullptr);
@@ -561,13 +561,17 @@ Pipeline& Client::pipeline_of(GroupId group) {
 // Serves a read directly from this node's replica. Returns false if the caller must send the
 // command to the Raft group, which happens in these cases:
 // - This node has no replica that can serve the requested consistency level, and no cached copy.
-// - An earlier command to the group is still in flight, or a PUBLISH would overtake a SUBSCRIBE.
+// - An earlier command to the group is still in flight, or this one would overtake a SUBSCRIBE.
 // - The command turns out to write, to take long, or to have a large reply.
 // - Such reads have already made this turn of the event loop long. The group queues reads fairly.
 bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, GroupId group) {
   constexpr Duration kReadTimePerIteration = Duration::millis(10);
-  if (options_.needs_raft_log() ||
-      (entry.command->may_change_state() && context_.subscribers.has_pending_changes(keyspace())) ||
+  const bool would_overtake_subscription =
+      context_.pending_subscription_batches != 0 &&
+      (entry.command->may_change_state() ||
+       options_.mode.consistency == state::Consistency::kLinearizable) &&
+      context_.subscribers.has_pending_changes(keyspace());
+  if (options_.needs_raft_log() || would_overtake_subscription ||
       context_.last_local_read_at - context_.first_local_read_at >= kReadTimePerIteration ||
       (!pipeline_of(group).is_idle() && !MUTANT(pipeline_reads_overtake_writes))) {
     return false;

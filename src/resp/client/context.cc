@@ -14,8 +14,9 @@ Context::Context(const Dependencies& deps)
   on_written = [this](uint64_t connection, const WrittenRevisions& write) {
     tracking.record_write(connection, write);
   };
-  try_admit_write = [this](kv::KeyspaceId keyspace, GroupId group, UniqueFunction<void()> resume) {
-    return subscribers.try_admit_write(keyspace, group, std::move(resume));
+  try_admit = [this](kv::KeyspaceId keyspace, GroupId group, RequestKind kind,
+                     UniqueFunction<void()> resume) {
+    return subscribers.try_admit(keyspace, group, kind, std::move(resume));
   };
 }
 

@@ -248,13 +248,16 @@ bool Pipeline::confirm_rights() {
 // Lets the node's earlier subscriptions go first. Returns true if the batch may be sent now, and
 // otherwise sends it later.
 bool Pipeline::follow_subscriptions() {
-  if (!in_flight_batch_.needs_log() || std::exchange(is_behind_subscriptions_, true)) {
+  const bool is_write = in_flight_batch_.needs_log();
+  const bool may_be_stale =
+      !is_write && in_flight_batch_.mode.consistency != state::Consistency::kLinearizable;
+  if (may_be_stale || std::exchange(is_behind_subscriptions_, true)) {
     return true;
   }
   state_ = State::kPaused;
-  return backend_.try_admit_write(
-      login_.keyspace(), group_,
-      [this, connection_ref = connection_.shared_from_this()] { send(); });
+  return backend_.try_admit(login_.keyspace(), group_,
+                            is_write ? Backend::RequestKind::kWrite : Backend::RequestKind::kRead,
+                            [this, connection_ref = connection_.shared_from_this()] { send(); });
 }
 
 // Sends the batch `in_flight_batch_` to its group. Handing the batch to the Api must be the last

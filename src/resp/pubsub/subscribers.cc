@@ -328,11 +328,11 @@ bool Subscribers::has_pending_changes(kv::KeyspaceId keyspace) const {
          found->second.registrar->pending_counts() > 0;
 }
 
-bool Subscribers::try_admit_write(kv::KeyspaceId keyspace, GroupId group,
-                                  UniqueFunction<void()> resume) {
+bool Subscribers::try_admit(kv::KeyspaceId keyspace, GroupId group, Backend::RequestKind kind,
+                            UniqueFunction<void()> resume) {
   const auto found = keyspaces_.find(keyspace);
   return found == keyspaces_.end() || found->second.registrar == nullptr ||
-         found->second.registrar->try_admit_write(group, std::move(resume));
+         found->second.registrar->try_admit(group, kind, std::move(resume));
 }
 
 void Subscribers::remove(Subscriber& subscriber, const std::shared_ptr<void>& keep_alive) {

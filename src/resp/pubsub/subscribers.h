@@ -137,9 +137,9 @@ class Subscribers {
   void remove(Subscriber& subscriber, const std::shared_ptr<void>& keep_alive = nullptr);
   // True if some group has not stored a change of the subscriptions yet.
   [[nodiscard]] bool has_pending_changes(kv::KeyspaceId keyspace) const;
-  // See SubscriptionRegistrar::try_admit_write().
-  [[nodiscard]] bool try_admit_write(kv::KeyspaceId keyspace, GroupId group,
-                                     UniqueFunction<void()> resume);
+  // See SubscriptionRegistrar::try_admit().
+  [[nodiscard]] bool try_admit(kv::KeyspaceId keyspace, GroupId group, Backend::RequestKind kind,
+                               UniqueFunction<void()> resume);
   // Sends a message to the subscribers on this node only, without involving a group.
   void publish_locally(std::string_view channel, std::string_view message);
   // Disconnects all subscribers, and removes this node's subscriptions from the groups. `done` runs

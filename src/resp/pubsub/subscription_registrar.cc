@@ -36,7 +36,8 @@ SubscriptionRegistrar::~SubscriptionRegistrar() {
   backend_.pending_subscription_batches -= batches_.size();
   for (auto& [group, progress] : groups_) {
     feed_.unfollow(group, *this);
-    resume_writes(progress, UINT64_MAX);
+    resume_requests(progress.writes, UINT64_MAX);
+    resume_requests(progress.reads, UINT64_MAX);
   }
 }
 
@@ -64,24 +65,29 @@ void SubscriptionRegistrar::when_written(UniqueFunction<void(const Revisions&)> 
   batches_.back().waiters.push_back(std::move(done));
 }
 
-bool SubscriptionRegistrar::try_admit_write(GroupId group, UniqueFunction<void()> resume) {
+bool SubscriptionRegistrar::try_admit(GroupId group, Backend::RequestKind kind,
+                                      UniqueFunction<void()> resume) {
   const auto found = groups_.find(group);
-  if (found == groups_.end() || found->second.sent_through >= last_subscribe_batch_) {
+  if (found == groups_.end()) {
     return true;
   }
   GroupProgress& progress = found->second;
-  send_batches(group);
-  if (progress.sent_through >= last_subscribe_batch_ || progress.has_failed) {
+  const bool is_read = kind == Backend::RequestKind::kRead;
+  const uint64_t& reached = is_read ? progress.stored_through : progress.sent_through;
+  if (reached < last_subscribe_batch_) {
+    send_batches(group);
+  }
+  if (reached >= last_subscribe_batch_ || progress.has_failed) {
     return true;
   }
-  progress.writes.emplace(last_subscribe_batch_, std::move(resume));
+  (is_read ? progress.reads : progress.writes).emplace(last_subscribe_batch_, std::move(resume));
   return false;
 }
 
-void SubscriptionRegistrar::resume_writes(GroupProgress& progress, uint64_t through) {
-  while (!progress.writes.empty() && progress.writes.begin()->first <= through) {
-    backend_.timer.defer(backend_.lifetime.guard(
-        std::move(progress.writes.extract(progress.writes.begin()).mapped())));
+void SubscriptionRegistrar::resume_requests(WaitingRequests& waiting, uint64_t through) {
+  while (!waiting.empty() && waiting.begin()->first <= through) {
+    backend_.timer.defer(
+        backend_.lifetime.guard(std::move(waiting.extract(waiting.begin()).mapped())));
   }
 }
 
@@ -109,7 +115,7 @@ void SubscriptionRegistrar::send_batches(GroupId group) {
     }
   }
   send_to(group);
-  resume_writes(progress, progress.sent_through);
+  resume_requests(progress.writes, progress.sent_through);
 }
 
 void SubscriptionRegistrar::send_to(GroupId group) {
@@ -120,7 +126,8 @@ void SubscriptionRegistrar::send_to(GroupId group) {
     if (!progress.has_failed) {
       return on_stored(group, result->revision);
     }
-    resume_writes(progress, UINT64_MAX);
+    resume_requests(progress.writes, UINT64_MAX);
+    resume_requests(progress.reads, UINT64_MAX);
     if (info_of(result.status().code()).retry != RetrySafety::kNo) {
       backend_.timer.start(backend_.clock.now() + kRegisterRetryDelay,
                            lifetime_.guard([this, group] { send_to(group); }));
@@ -138,6 +145,7 @@ void SubscriptionRegistrar::send_to(GroupId group) {
 void SubscriptionRegistrar::on_stored(GroupId group, Revision revision) {
   GroupProgress& progress = groups_.at(group);
   const uint64_t first = std::exchange(progress.stored_through, progress.sent_through) + 1;
+  resume_requests(progress.reads, progress.stored_through);
   feed_.wait_for_revision(group, revision, *this,
                           [this, group, revision, first, last = progress.stored_through] {
                             for (uint64_t number = first; number <= last; ++number) {

@@ -35,10 +35,13 @@ class SubscriptionRegistrar final : private ChangeFeed::Listener {
   // Sets how many clients of this node are subscribed to `topic`, a channel or pattern
   // (subscribers.h).
   void set_count(const std::string& topic, size_t count, bool is_increase);
-  // Many clients publish without waiting for the confirmation of their SUBSCRIBE. So a write must
-  // be proposed after the subscriptions that this node has read before it. Returns true if these
-  // have been proposed to the group. Otherwise `resume` is called when the write may proceed.
-  [[nodiscard]] bool try_admit_write(GroupId group, UniqueFunction<void()> resume);
+  // Many clients continue on another connection without waiting for the confirmation of their
+  // SUBSCRIBE, so a request must follow the subscriptions that this node has read before it. A
+  // write may proceed when these have been proposed to the group. A read must wait until they are
+  // stored: it could otherwise miss a write that is in flight, whose message the subscriber misses
+  // too. Returns true if the request may proceed now. Otherwise `resume` is called when it may.
+  [[nodiscard]] bool try_admit(GroupId group, Backend::RequestKind kind,
+                               UniqueFunction<void()> resume);
   // Calls `done` when all groups have stored the counts from set_count(), and all messages that
   // were published earlier have been delivered. REQUIRES: set_count() was called in this iteration
   // of the event loop.
@@ -63,14 +66,16 @@ class SubscriptionRegistrar final : private ChangeFeed::Listener {
     Revisions reached_revisions;
   };
   // Batches are numbered from 1.
+  using WaitingRequests = std::multimap<uint64_t, UniqueFunction<void()>>;
   struct GroupProgress {
     Instant renewed_at;  // the time of the last heartbeat that the group has answered
     uint64_t sent_through = 0;
     uint64_t stored_through = 0;
     std::string commands = {};  // of the request in flight
-    bool has_failed = false;    // that request is being retried, so writes do not wait for it
-    // The writes that wait, by the batch that must precede them.
-    std::multimap<uint64_t, UniqueFunction<void()>> writes = {};
+    bool has_failed = false;    // that request is being retried, so others do not wait for it
+    // The requests that wait, by the batch that must precede them.
+    WaitingRequests writes = {};
+    WaitingRequests reads = {};
   };
 
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
@@ -83,7 +88,7 @@ class SubscriptionRegistrar final : private ChangeFeed::Listener {
   void send_batches(GroupId group);
   void send_to(GroupId group);
   void on_stored(GroupId group, Revision revision);
-  void resume_writes(GroupProgress& progress, uint64_t through);
+  void resume_requests(WaitingRequests& waiting, uint64_t through);
   void finish_batches();
 
   Backend& backend_;
