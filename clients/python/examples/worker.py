@@ -25,8 +25,8 @@ def send_mail(address: str, number: int) -> None:
     if "@" not in address:
         raise ValueError(f"{address!r} is not an address")
     # A message is delivered again after a crash between the work and ack(). Pass its number to the
-    # mail server, or whatever does the work, so that it can detect the duplicate. A dead letter that
-    # you redrive gets a new number.
+    # mail server, or whatever does the work, so that it can detect the duplicate. A dead letter
+    # that you redrive gets a new number.
     print(f"mail {number} to {address}", flush=True)
 
 
