@@ -213,9 +213,9 @@ void Log::drop_front(size_t count) {
   }
 }
 
-void Log::evict(Index applied, size_t bytes_max) {
+void Log::evict(Index limit, size_t bytes_max) {
   // An entry may leave memory only when it can be read back from the disk.
-  const Index upto = std::min({applied, persisted_, submitted_});
+  const Index upto = std::min({limit, persisted_, submitted_});
   size_t count = 0;
   size_t bytes = cached_bytes_;
   while (count < cached_count() && bytes > bytes_max && entries_[head_ + count].index <= upto) {

@@ -69,8 +69,8 @@ class Log {
   // that are still in progress can no longer advance persisted().
   void reset(Index base, Term term);
   // Removes the oldest entries from memory until at most `bytes_max` are cached, but only entries
-  // that are both durable and applied. A `bytes_max` of 0 also frees the emptied vectors.
-  void evict(Index applied, size_t bytes_max);
+  // up to `limit` that are durable. A `bytes_max` of 0 also frees the emptied vectors.
+  void evict(Index limit, size_t bytes_max);
 
   // ---- durability -------------------------------------------------------------------------------
   // Returns true if some entries have not yet been handed to the caller to be written to disk.

@@ -820,7 +820,10 @@ void Node::Core::evict_cached_entries() {
     }
   }
   log.evict(fully_replicated, max / kSmallCacheDivisor);
-  log.evict(applied, max);
+  // A replica that is replaying its log from disk would otherwise hold everything that the leader
+  // sends in the meantime.
+  const bool is_replaying = applied.next() < log.first_cached();
+  log.evict(is_replaying ? commit : applied, max);
 }
 
 // Returns the highest index that may be applied. Applying stops before an unreadable entry, and

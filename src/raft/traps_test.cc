@@ -35,6 +35,24 @@ TEST_F(PitfallTest, a_leader_keeps_little_more_in_memory_than_the_entries_a_foll
   EXPECT_LE(node(1).cached_bytes(), max / 16);
 }
 
+TEST_F(PitfallTest, a_replica_that_replays_its_log_does_not_keep_all_new_entries_in_memory) {
+  const std::string word(1'000, 'w');
+  const size_t max = Options().cached_bytes_max;
+  cluster_->lazy.insert(2);
+  propose(1, word);
+  run(60);
+  cluster_->crash(2);
+  cluster_->start(2);
+  run(60);
+  for (size_t bytes = 0; bytes < 2 * max; bytes += word.size()) {
+    propose(1, word);
+    cluster_->run_until_idle();
+  }
+  run(60);
+  EXPECT_EQ(node(2).commit(), node(1).commit());
+  EXPECT_LE(node(2).cached_bytes(), max);
+}
+
 // A node that lost its disk is sent snapshots and the entries after them. Heartbeats overtake that
 // bulk data, so a heartbeat response does not prove that the entries were lost.
 TEST_F(PitfallTest, entries_that_wait_on_a_slow_link_are_not_sent_again_with_each_heartbeat) {
