@@ -51,7 +51,7 @@ class Site:
     def shell(self, script):
         return run(*self.lab.command("bash", "-eo", "pipefail", "-c", script), cwd=self.lab.folder)
 
-    def follow_guide(self, text, backup="quorate-20270106-031500.qb"):
+    def follow_guide(self, text, backup="quorate-20270106-075124.qb"):
         """Runs the guide's block that contains this text, and returns its last output. An output
         that differs from the page fails only the last test, so that the others still run."""
         block, = (steps for steps in GUIDE if any(text in step.command for step in steps))
@@ -59,7 +59,7 @@ class Site:
         with Shell(self.home, os.environ, self.lab.command()) as shell:
             for step in block:
                 command = step.command.replace("registry.example.com", "localhost")
-                command = command.replace("quorate-20270106-031500.qb", backup)
+                command = command.replace("quorate-20270106-075124.qb", backup)
                 if failure := shell.check(dataclasses.replace(step, command=command)):
                     print(failure)
                     self.differences.append(failure)
