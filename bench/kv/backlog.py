@@ -42,6 +42,8 @@ JOB_BYTES, BATCH, KILLS = 2_048, 256, 10
 NOISE = random.Random(0).randbytes(MIB)
 LIBRARIES = "bullmq", "sidekiq", "celery", "rq"
 WITHIN = 600
+# BullMQ takes up to 90 s to queue a job again whose worker has lost the reply that contained it.
+IDLE_SECONDS_MAX = 120
 
 
 def report(name, value):
@@ -128,9 +130,9 @@ class Bench:
 
     @staticmethod
     def drain_through_kills(cluster, program, count):
-        """Every second kill hits the leader. The drain has ended after a minute without a job."""
+        """Every second kill hits the leader. The drain has ended when no job runs any more."""
         kills, done, progressed_at = 0, 0, time.monotonic()
-        while done < count and time.monotonic() - progressed_at < 60:
+        while done < count and time.monotonic() - progressed_at < IDLE_SECONDS_MAX:
             time.sleep(2 + count / 100_000)
             now_done = len(set((program.directory / "ran").read_bytes().split()))
             if now_done > done:
