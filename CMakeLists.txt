@@ -1,5 +1,5 @@
-cmake_minimum_required(VERSION 3.25)
-project(quorate VERSION 0.3.0 LANGUAGES CXX)
+cmake_minimum_required(VERSION 3.25...4.4)
+project(quorate VERSION 0.4.0 LANGUAGES CXX)
 
 list(APPEND CMAKE_MODULE_PATH ${CMAKE_SOURCE_DIR}/cmake)
 enable_testing()

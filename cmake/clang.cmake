@@ -1,3 +1,3 @@
-# The toolchain of the presets that need Clang 16 or later. Debian 12 has that only under a
-# versioned name, and later systems have it as their default.
-find_program(CMAKE_CXX_COMPILER NAMES clang++-16 clang++ REQUIRED)
+# The toolchain of the presets that need Clang. Debian 12 has a current one only under a versioned
+# name.
+find_program(CMAKE_CXX_COMPILER NAMES clang++-22 clang++ REQUIRED)

@@ -1,8 +1,9 @@
 # The options of the compiler. Warnings are not errors here, because each new compiler has new ones;
 # ./dev test --all fails if there is any.
-set(CMAKE_CXX_STANDARD 20)
+set(CMAKE_CXX_STANDARD 23)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 set(CMAKE_CXX_EXTENSIONS OFF)
+set(CMAKE_CXX_SCAN_FOR_MODULES OFF)  # there are none, and the scan would preprocess every file
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 if(NOT CMAKE_BUILD_TYPE)
   set(CMAKE_BUILD_TYPE Release)
@@ -53,7 +54,7 @@ elseif(QUORATE_SANITIZE STREQUAL "fuzzer")
   add_link_options(-fsanitize=address,undefined -fprofile-instr-generate)
 elseif(QUORATE_SANITIZE STREQUAL "thread")
   # The preset uses Clang, whose runtime triples the memory of a program. That of GCC 12 multiplies
-  # it by five, and is slower. Clang 16 does not define the macro itself.
+  # it by five, and is slower. Older versions of Clang do not define the macro itself.
   add_compile_options(-fsanitize=thread -D__SANITIZE_THREAD__)
   add_link_options(-fsanitize=thread)
 endif()

@@ -2,7 +2,7 @@
 # their precompiled headers.
 find_package(Threads REQUIRED)
 find_package(OpenSSL REQUIRED)
-find_package(Python3 3.9 REQUIRED COMPONENTS Interpreter)
+find_package(Python3 3.11 REQUIRED COMPONENTS Interpreter)
 
 # Only the programs that use a library need it to be installed, so the linker looks for these.
 foreach(library IN ITEMS uring=uring zlib=z zstd=zstd rdkafka=rdkafka

@@ -319,7 +319,7 @@ WorkloadEvidence verify_keys(InProcessHost& host, const std::vector<StoredKey>& 
         {stored.group, state::ServiceId::kKv, mode, body, Duration::seconds(kTimeoutSeconds)},
         [&](const Status& status, std::string_view response, const state::AnswerOrigin&) {
           require_write_ok(status, response);
-          if (response.find(value) != std::string_view::npos) {
+          if (response.contains(value)) {
             ++found;
           }
           ++completed;

@@ -547,7 +547,7 @@ class NatsQueueProtocol final : public QueueProtocol {
     return count > 0 || has_ended ? size : 0;
   }
   [[nodiscard]] bool is_success(std::string_view response) const override {
-    return response.find("\"error\"") == std::string_view::npos && !response.starts_with("-ERR");
+    return !response.contains("\"error\"") && !response.starts_with("-ERR");
   }
   [[nodiscard]] std::vector<ReceivedMessage> parse_messages(
       std::string_view response) const override {
@@ -572,12 +572,12 @@ class NatsQueueProtocol final : public QueueProtocol {
   // everything that it reads, so it would lose messages later on.
   static bool read_response(int descriptor, std::string_view text) {
     std::string received;
-    while (received.find(text) == std::string::npos || !received.ends_with(kNatsLineEnd)) {
+    while (!received.contains(text) || !received.ends_with(kNatsLineEnd)) {
       if (!read_more(descriptor, received)) {
         return false;
       }
     }
-    return received.find("\"error\"") == std::string::npos;
+    return !received.contains("\"error\"");
   }
   bool call(int descriptor, const std::string& subject, const std::string& body) const {
     return send_all(descriptor, publish(subject, inbox_, body)) &&

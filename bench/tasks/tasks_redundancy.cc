@@ -53,7 +53,7 @@ WorkloadEvidence verify_workers(const QuorateStore& store) {
   uint64_t found = 0;
   const std::string workers = store.http_get("/v1/workers");
   for (uint32_t id = 0; id < kClientCount; ++id) {
-    if (workers.find("\"w" + std::to_string(id) + "\"") != std::string::npos) {
+    if (workers.contains("\"w" + std::to_string(id) + "\"")) {
       ++found;
     }
   }
@@ -231,9 +231,8 @@ class RedundancyBench {
           R"({"worker_id":"w)" + std::to_string(client) + "\"," + last_status[client] + "}");
     });
     const std::string workers = store_->http_get("/v1/workers");
-    const auto found = std::ranges::count_if(last_status, [&](const auto& entry) {
-      return workers.find(entry.second) != std::string::npos;
-    });
+    const auto found = std::ranges::count_if(
+        last_status, [&](const auto& entry) { return workers.contains(entry.second); });
     report_.add_values(
         id_prefix_ + "_update", "50 clients update the status of workers", values,
         {"workers with their last status", static_cast<uint64_t>(found), last_status.size()});

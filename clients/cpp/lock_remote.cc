@@ -121,13 +121,13 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
     return convert(*answer);
   }
 
+  static constexpr verb::Verb kRouteWithoutPathParams = {.name = {}, .text = {}, .http = "POST /"};
+
   // Builds the command LOCK.CALL cluster verb domain json. The JSON comes from the HTTP client's
   // encoder, which normally moves some fields into the URL path. A dummy route without path
   // parameters keeps them in the JSON.
   template <class V>
   wire::RequestRef make_request(const V& verb, std::string_view key) {
-    static constexpr verb::Verb kRouteWithoutPathParams = {
-        .name = {}, .text = {}, .http = "POST /"};
     const std::string body =
         client::make_http_request(kRouteWithoutPathParams, client::RequestFields(verb), {}).body;
     const auto request = std::make_shared<wire::Request>();

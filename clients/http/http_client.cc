@@ -87,7 +87,7 @@ bool is_read_only_request(const HttpRequest& request) {
 }
 
 bool has_timeout_header(const HttpRequest& request) {
-  return request.is_blocking || request.target.find("timeout=") != std::string::npos ||
+  return request.is_blocking || request.target.contains("timeout=") ||
          std::any_of(request.headers.begin(), request.headers.end(), [](const auto& header) {
            return equals_ignoring_case(header.first, kTimeoutHeader);
          });

@@ -47,7 +47,7 @@ class FakeNode {
   void answer(int connection, const std::string& body) {
     std::string head;
     char piece[1'024];
-    while (head.find("\r\n\r\n") == std::string::npos) {
+    while (!head.contains("\r\n\r\n")) {
       const ssize_t count = recv(connection, piece, sizeof piece, 0);
       if (count <= 0) {
         return;
@@ -81,9 +81,7 @@ std::string sent_to_the_other(Options options) {
   options.nodes = {given.address()};
   options.discovery = std::make_shared<NodeDiscovery>();
   HttpClient client(options);
-  const auto has_learnt = [&given] {
-    return given.heads().find("/cluster/status") != std::string::npos;
-  };
+  const auto has_learnt = [&given] { return given.heads().contains("/cluster/status"); };
   for (int tries = 0; tries < 3'000 && !has_learnt(); ++tries) {
     EXPECT_TRUE(client.call({.target = "/v1/kv/a", .idempotent = true}).ok());
     std::this_thread::sleep_for(std::chrono::milliseconds(10));

@@ -27,7 +27,7 @@ namespace json = boost::json;
 template <ExitCode (*kRun)(CommandContext&)>
 ExitCode require_local_path(CommandContext& context) {
   const std::string& path = context.arguments().words[0];
-  if (path.find("://") != std::string::npos) {
+  if (path.contains("://")) {
     return context.usage_error("'" + path +
                                "' is not a local path. Use - and a pipe, for example: quorate "
                                "backup - | aws s3 cp - s3://bucket/monday.qb");

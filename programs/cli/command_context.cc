@@ -211,7 +211,7 @@ std::string empty_name_error(const Command& command, const std::vector<std::stri
   for (char& letter : name) {
     letter = static_cast<char>(letter - 'A' + 'a');
   }
-  const bool has_vowel = std::string_view("aeiou").find(name.front()) != std::string_view::npos;
+  const bool has_vowel = std::string_view("aeiou").contains(name.front());
   return (has_vowel ? "an " : "a ") + name + " must not be empty";
 }
 
@@ -281,7 +281,7 @@ std::string_view hint_for(const Status& status) {
       {"may not call open on '",
        "\nYou also need access to the lock owner's name: choose one with --owner NAME."}};
   for (const auto& [pattern, hint] : kHints) {
-    if (status.message().find(pattern) != std::string::npos) {
+    if (status.message().contains(pattern)) {
       return hint;
     }
   }

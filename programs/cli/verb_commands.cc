@@ -91,7 +91,7 @@ std::string example_word(const FieldInfo& field) {
   std::string text = verb::example_of(
       field.type == FieldType::kList && !field.items.empty() ? field.items.front() : field);
   std::erase(text, '"');
-  if (text.find(' ') == std::string::npos) {
+  if (!text.contains(' ')) {
     return text;
   }
   return "'" + text + "'";
@@ -249,7 +249,7 @@ std::string expand_template(std::string_view pattern, const json::object& answer
     }
   }
   if (const size_t plural = text.find("(s)"); plural != std::string::npos) {
-    text.replace(plural, 3, text.find(" 1 ") == std::string::npos ? "s" : "");
+    text.replace(plural, 3, !text.contains(" 1 ") ? "s" : "");
   }
   return text + "\n";
 }

@@ -207,7 +207,7 @@ std::string quorate_command() {
   if (relative.empty() || word.starts_with("..")) {
     word = program;
   }
-  return word.find(' ') == std::string::npos ? word : "'" + word + "'";
+  return !word.contains(' ') ? word : "'" + word + "'";
 }
 
 // The text that tells the user how to reach the cluster. `config` is that of any node.
@@ -426,8 +426,7 @@ class DevCluster {
       std::cout << prefix << line.substr(11, 8) << " " << event << std::endl;
     }
     // This matches the errors for both a port and a data directory.
-    saw_in_use_error_ |=
-        event.starts_with("error ") && event.find(" in use") != std::string_view::npos;
+    saw_in_use_error_ |= event.starts_with("error ") && event.contains(" in use");
     if (!event.starts_with("info  ready ")) {
       return;
     }

@@ -446,8 +446,7 @@ class Tour {
     if (system::StopSignal::is_pending()) {
       return true;
     }
-    if (output.code == step.expected_exit_code &&
-        output.text.find(step.expected_output) != std::string::npos) {
+    if (output.code == step.expected_exit_code && output.text.contains(step.expected_output)) {
       return true;
     }
     return fail("This should have ended with exit code " + std::to_string(step.expected_exit_code) +

@@ -30,7 +30,7 @@ bool has_env_marker(const std::string& process, const std::string& marker) {
   std::ifstream file("/proc/" + process + "/environ", std::ios::binary);
   const std::string text = std::string(1, '\0') + std::string(std::istreambuf_iterator<char>(file),
                                                               std::istreambuf_iterator<char>());
-  return text.find(std::string(1, '\0') + marker + std::string(1, '\0')) != std::string::npos;
+  return text.contains(std::string(1, '\0') + marker + std::string(1, '\0'));
 }
 
 int kill_marked_once(const std::string& marker) {

@@ -17,7 +17,7 @@ std::string replace_lone_surrogates(std::string text) {
   constexpr size_t kEscapeBytes = 6;
   const auto is_surrogate_at = [&text](size_t at, std::string_view digits) {
     return at + kEscapeBytes <= text.size() && text.compare(at, 3, "\\ud") == 0 &&
-           digits.find(text[at + 3]) != std::string_view::npos;
+           digits.contains(text[at + 3]);
   };
   for (size_t at = text.find('\\'); at != std::string::npos; at = text.find('\\', at + 2)) {
     if (is_surrogate_at(at, "89ab") && is_surrogate_at(at + kEscapeBytes, "cdef")) {

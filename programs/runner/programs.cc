@@ -17,8 +17,8 @@ namespace {
 constexpr int kSkipCode = 77;  // as in Automake and Meson
 
 bool is_disabled_case(std::string_view name) {
-  return name.starts_with("DISABLED_") || name.find(".DISABLED_") != std::string_view::npos ||
-         name.find("/DISABLED_") != std::string_view::npos;
+  return name.starts_with("DISABLED_") || name.contains(".DISABLED_") ||
+         name.contains("/DISABLED_");
 }
 
 // ---- list ---------------------------------------------------------------------------------------

@@ -161,7 +161,7 @@ Status check_new_cluster(const ClusterInitSpec& cluster) {
 }
 
 Address listen_address_for(const Address& advertised) {
-  const char* const wildcard = advertised.host.find(':') == std::string::npos ? "0.0.0.0" : "::";
+  const char* const wildcard = !advertised.host.contains(':') ? "0.0.0.0" : "::";
   return advertised.is_loopback() ? advertised : Address{wildcard, advertised.port};
 }
 

@@ -215,7 +215,7 @@ TEST_F(cluster, a_former_leader_drops_the_snapshot_that_it_kept_for_a_transfer) 
   const Result<std::vector<std::string>> names =
       Disk(all.disk(sender), all.incarnation(sender)).list("snapshots");
   const auto whole = std::count_if(names->begin(), names->end(), [](const std::string& name) {
-    return name.starts_with("snapshot-1-") && name.find('.') == std::string::npos;
+    return name.starts_with("snapshot-1-") && !name.contains('.');
   });
   EXPECT_EQ(whole, 1);
 }

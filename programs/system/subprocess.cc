@@ -34,7 +34,7 @@ std::vector<char*> to_c_strings(const std::vector<std::string>& texts) {
 std::string find_executable(const Program& program, const std::string& working_directory) {
   namespace fs = std::filesystem;
   const std::string& name = program.path.empty() ? program.argv.front() : program.path;
-  if (name.find('/') != std::string::npos || !program.environment.has_value()) {
+  if (name.contains('/') || !program.environment.has_value()) {
     return name;
   }
   const auto path = program.environment->find("PATH");

@@ -37,9 +37,7 @@ bool is_below(std::string_view path, std::string_view root) {
   return path.size() > root.size() + 1 && path.starts_with(root) && path[root.size()] == '/';
 }
 
-bool has_dot_dot(std::string_view path) {
-  return path.find("/../") != std::string_view::npos || path.ends_with("/..");
-}
+bool has_dot_dot(std::string_view path) { return path.contains("/../") || path.ends_with("/.."); }
 
 bool is_digest(std::string_view text) {
   return text.size() == kDigestHexLength && std::all_of(text.begin(), text.end(), [](char c) {

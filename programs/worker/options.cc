@@ -114,7 +114,7 @@ Status apply_flag(std::string_view flag, const std::string& value, TestOptions& 
   }
   if (flag == "--collect") {
     options.collect_globs.push_back(value);
-    if (!runner::is_confined_glob(value) || value.find('\n') != std::string::npos) {
+    if (!runner::is_confined_glob(value) || value.contains('\n')) {
       return usage_error(flag, "a pattern for files below the current folder");
     }
     return Status();

@@ -572,7 +572,7 @@ bool is_machine_specific(std::string_view name) {
 }
 
 bool is_in_name_list(std::string_view name, std::string_view names) {
-  return ("," + std::string(names) + ",").find("," + std::string(name) + ",") != std::string::npos;
+  return ("," + std::string(names) + ",").contains("," + std::string(name) + ",");
 }
 
 }  // namespace

@@ -465,8 +465,7 @@ Result<std::optional<SetupCommand>> find_setup(const fs::path& folder, const std
     }
   }
   for (const PackageManagerSpec& each : kPackageManagers) {
-    const bool matches_tool =
-        (" " + std::string(each.test_tools) + " ").find(" " + tool + " ") != std::string::npos;
+    const bool matches_tool = (" " + std::string(each.test_tools) + " ").contains(" " + tool + " ");
     if (matches_tool && has_file(folder, each.lock_file) && has_file(folder, each.manifest) &&
         has_file(folder, each.install_folder)) {
       return std::optional(SetupCommand{
@@ -486,7 +485,7 @@ Result<std::vector<std::string>> detect_npm_test_command() {
   const std::string script = runner::text_of(scripts, "test");
   std::istringstream stream(script);
   std::vector<std::string> words(std::istream_iterator<std::string>(stream), {});
-  if (words.empty() || script.find("no test specified") != std::string::npos) {
+  if (words.empty() || script.contains("no test specified")) {
     return std::vector<std::string>();
   }
   if ((words[0] != "jest" && words[0] != "vitest") || scripts.contains("pretest") ||

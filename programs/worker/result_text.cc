@@ -103,7 +103,7 @@ bool is_source_location(std::string_view text) {
   const size_t colon = text.rfind(':');
   return colon != std::string_view::npos && colon > 0 && colon + 1 < text.size() &&
          std::all_of(text.begin() + static_cast<long>(colon) + 1, text.end(), is_digit) &&
-         text.find(' ') == std::string_view::npos;
+         !text.contains(' ');
 }
 
 }  // namespace

@@ -20,7 +20,7 @@ bool becomes_blocked(pid_t thread) {
   for (int check = 0; check < kChecksMax; ++check) {
     std::ifstream file("/proc/self/task/" + std::to_string(thread) + "/stat");
     std::string line;
-    if (std::getline(file, line) && line.find(") S ") != std::string::npos) {
+    if (std::getline(file, line) && line.contains(") S ")) {
       return true;
     }
     std::this_thread::yield();

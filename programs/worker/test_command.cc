@@ -559,7 +559,7 @@ Status select_for_rerun(const HistoryStore& store, const std::string& id,
   // A rerun selects tests by name. But some pytest results, such as a failed session fixture,
   // belong to no test or file. If such a result is wanted, all tests run again.
   const auto is_session_result = [](const std::string& name) {
-    const bool is_in_file = name.find("::") != std::string::npos || name.ends_with(".py");
+    const bool is_in_file = name.contains("::") || name.ends_with(".py");
     return !is_in_file || name.starts_with("fixtures ") || name.ends_with(" (repeated)");
   };
   if (options.tool == "pytest" &&

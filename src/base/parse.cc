@@ -92,7 +92,7 @@ std::optional<Address> parse_address(std::string_view text, std::optional<uint16
 }
 
 std::string Address::text() const {
-  const bool needs_brackets = host.find(':') != std::string::npos;
+  const bool needs_brackets = host.contains(':');
   return (needs_brackets ? "[" + host + "]" : host) + ":" + std::to_string(port);
 }
 

@@ -48,7 +48,7 @@ Result<Form> parse_form(std::string_view content_type, std::string_view body) {
     }
     const std::string_view headers = body.substr(begin, headers_end - begin);
     const std::string_view content = body.substr(headers_end + 4, end - headers_end - 4);
-    if (headers.find("filename=") == std::string_view::npos) {
+    if (!headers.contains("filename=")) {
       form.fields[parameter_of(headers, " name=")] = content;
     } else {
       form.file = content;

@@ -187,7 +187,7 @@ Result<std::vector<std::string_view>> JsonBody::raw_items(std::string_view field
 }
 
 bool JsonMember::has_name_in(std::span<const std::string_view> names) const {
-  if (name.find('\\') == std::string_view::npos) {
+  if (!name.contains('\\')) {
     return std::ranges::count(names, name.substr(1, name.size() - 2)) > 0;
   }
   boost::system::error_code error;

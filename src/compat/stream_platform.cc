@@ -70,7 +70,7 @@ std::string job_id_for_script(std::string_view script) {
 bool is_sql_text(std::string_view file) {
   const bool is_text_pickle =
       file.ends_with('.') && (file.starts_with('(') || file.starts_with("ccopy_reg\n"));
-  return is_utf8(file) && file.find('\0') == std::string_view::npos && !is_text_pickle;
+  return is_utf8(file) && !file.contains('\0') && !is_text_pickle;
 }
 
 Status submit(const Call& call) {

@@ -26,8 +26,7 @@ bool Connection::is_cross_site(const Request& request) {
   const auto origin = request.header("Origin");
   if (!origin.has_value()) {
     const std::string_view agent = request.header("User-Agent").value_or("");
-    return is_get && agent.starts_with("Mozilla/") &&
-           agent.find("PowerShell/") == std::string_view::npos;
+    return is_get && agent.starts_with("Mozilla/") && !agent.contains("PowerShell/");
   }
   const size_t scheme_end = origin->find("://");
   return scheme_end == std::string_view::npos ||

@@ -97,7 +97,7 @@ void send_file(const StaticFile* file, std::string_view cache_control, const Req
   response.headers.emplace_back("X-Content-Type-Options", "nosniff");
   response.headers.emplace_back("Referrer-Policy", "no-referrer");
   response.headers.emplace_back("Content-Security-Policy", kContentSecurityPolicy);
-  if (request.header("If-None-Match").value_or("").find(file->etag) != std::string_view::npos) {
+  if (request.header("If-None-Match").value_or("").contains(file->etag)) {
     response.status = 304;
     responder.send(std::move(response));
     return;

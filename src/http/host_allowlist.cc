@@ -44,11 +44,11 @@ HostAllowlist::HostAllowlist(const std::vector<std::string>& names) {
 
 bool HostAllowlist::allows(std::string_view host) const {
   const std::string name = normalize_host(without_port(host));
-  if (allows_all_ || name.find('.') == std::string::npos || name.ends_with(".localhost")) {
+  if (allows_all_ || !name.contains('.') || name.ends_with(".localhost")) {
     return true;
   }
   boost::system::error_code error;
-  if (name.find(':') == std::string::npos) {
+  if (!name.contains(':')) {
     boost::asio::ip::make_address_v4(name, error);
   } else {
     boost::asio::ip::make_address_v6(name, error);

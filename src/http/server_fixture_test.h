@@ -60,7 +60,7 @@ class Client {
   void end() { shutdown(fd_, SHUT_WR); }
   // Reads until `text` has arrived or the connection is closed.
   std::string read_until(std::string_view text) {
-    while (got_.find(text) == std::string::npos && more()) {
+    while (!got_.contains(text) && more()) {
     }
     const size_t at = got_.find(text);
     const size_t size = at == std::string::npos ? got_.size() : at + text.size();

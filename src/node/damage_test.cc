@@ -125,7 +125,7 @@ TEST_F(OneNode, a_replica_with_peers_is_discarded_if_there_is_a_gap_between_snap
   ASSERT_TRUE(start().ok());
   const std::vector<std::string>& notes = node_->storage().startup_messages();
   ASSERT_TRUE(std::any_of(notes.begin(), notes.end(), [](const std::string& note) {
-    return note.find("lost its snapshot") != std::string::npos;
+    return note.contains("lost its snapshot");
   }));
   const std::vector<std::string> names = disk_->list("snapshots").value();
   EXPECT_EQ(std::count(names.begin(), names.end(), older), 0);

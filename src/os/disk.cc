@@ -31,12 +31,12 @@ constexpr char kLockName[] = "lock";
 
 // Rejects a path that could lead outside the root directory.
 Status check_path(const std::string& path) {
-  if (path.empty() || path.front() == '/' || path.find('\0') != std::string::npos) {
+  if (path.empty() || path.front() == '/' || path.contains('\0')) {
     return Status(Code::kInvalidArgument,
                   "path '" + path + "' must be relative to the root directory");
   }
   const std::string delimited = "/" + path + "/";
-  if (delimited.find("/../") != std::string::npos) {
+  if (delimited.contains("/../")) {
     return Status(Code::kInvalidArgument, "path '" + path + "' leads outside the root directory");
   }
   return {};

@@ -242,7 +242,7 @@ std::string_view setting_of(const StoreView& view, std::string_view name) {
 void notify(Store& store, KeyspaceEventClass event, std::string_view name, DbKey db_key,
             const std::function<void(uint64_t)>& charge) {
   const std::string flags(setting_of(store, kNotifySetting));
-  const auto has_flag = [&](char flag) { return flags.find(flag) != std::string::npos; };
+  const auto has_flag = [&](char flag) { return flags.contains(flag); };
   charge(1);
   if (!has_flag(static_cast<char>(event)) &&
       (event == KeyspaceEventClass::kNew || !has_flag('A'))) {

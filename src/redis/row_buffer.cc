@@ -29,7 +29,7 @@ void RowBuffer::add(std::string_view prefix, NameParts parts, std::string_view v
   row.name().copy(reinterpret_cast<char*>(&row.abbreviated_key), sizeof(row.abbreviated_key),
                   prefix.size());
   // big-endian numbers compare as their bytes do.
-  row.abbreviated_key = __builtin_bswap64(row.abbreviated_key);
+  row.abbreviated_key = std::byteswap(row.abbreviated_key);
   is_sorted_ = is_sorted_ && (rows_.empty() || rows_.back() < row);
   rows_.push_back(row);
   bytes_ += row_bytes;

@@ -37,7 +37,7 @@ void select_db(Call& call) {
 // Validates the flags of notify-keyspace-events, and returns them in Redis's canonical order.
 std::string normalize_event_flags(std::string_view input_flags) {
   constexpr std::string_view kAllEventClasses = "g$lshzxetd";
-  const auto has_flag = [&](char flag) { return input_flags.find(flag) != std::string_view::npos; };
+  const auto has_flag = [&](char flag) { return input_flags.contains(flag); };
   Call::require(input_flags.find_first_not_of("Ag$lshzxetdnKE") == std::string_view::npos,
                 "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - "
                 "Invalid event class character. Use 'Ag$lshzxeKEtdn'.");

@@ -179,8 +179,6 @@ inline Status restore(GroupMachine& machine, std::string_view image, Prng& prng)
   return machine.restore_end();
 }
 
-inline bool contains(const std::string& text, std::string_view part) {
-  return text.find(part) != std::string::npos;
-}
+inline bool contains(const std::string& text, std::string_view part) { return text.contains(part); }
 
 }  // namespace quorate::state

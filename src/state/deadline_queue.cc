@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "state/deadline_queue.h"
 
+#include <bit>
 #include <cstring>
 
 #include "base/assert.h"
@@ -14,7 +15,7 @@ constexpr uint64_t kSignBit = uint64_t{1} << 63;
 
 // The timestamp is big-endian with the sign bit flipped, so that keys sort by time.
 void DeadlineQueue::encode_key(Stamp at, std::string_view item, std::string& key) {
-  const uint64_t word = __builtin_bswap64(static_cast<uint64_t>(at.micros()) ^ kSignBit);
+  const uint64_t word = std::byteswap(static_cast<uint64_t>(at.micros()) ^ kSignBit);
   key.assign(reinterpret_cast<const char*>(&word), sizeof(word));
   key.append(item);
 }
@@ -23,7 +24,7 @@ Stamp DeadlineQueue::stamp_of(std::string_view key) {
   uint64_t word = 0;
   ASSERT(key.size() >= sizeof(word));
   std::memcpy(&word, key.data(), sizeof(word));
-  return Stamp::from_micros(static_cast<int64_t>(__builtin_bswap64(word) ^ kSignBit));
+  return Stamp::from_micros(static_cast<int64_t>(std::byteswap(word) ^ kSignBit));
 }
 
 void DeadlineQueue::add(Stamp at, std::string_view item) {

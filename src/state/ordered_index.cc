@@ -65,7 +65,7 @@ uint32_t OrderedIndex::head_of(std::string_view key, size_t prefix_length) {
     std::memcpy(&word, key.data() + prefix_length, key.size() - prefix_length);
   }
   // In big-endian order, numbers compare as their bytes do.
-  return __builtin_bswap32(word);
+  return std::byteswap(word);
 }
 
 bool OrderedIndex::is_unbounded(const FenceKeys& fences) {

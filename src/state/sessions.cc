@@ -2,6 +2,7 @@
 #include "state/sessions.h"
 
 #include <algorithm>
+#include <bit>
 #include <cstring>
 
 #include "base/assert.h"
@@ -34,7 +35,7 @@ class RecordKeyBuilder {
  public:
   explicit RecordKeyBuilder(char tag) { bytes_[0] = tag; }
   RecordKeyBuilder& big_endian(uint64_t value) {
-    const uint64_t word = __builtin_bswap64(value);
+    const uint64_t word = std::byteswap(value);
     return raw({reinterpret_cast<const char*>(&word), sizeof(word)});
   }
   RecordKeyBuilder& raw(std::string_view bytes) {
@@ -54,7 +55,7 @@ uint64_t big_endian_at(std::string_view bytes, size_t offset) {
   uint64_t word = 0;
   ASSERT(bytes.size() >= offset + sizeof(word));
   std::memcpy(&word, bytes.data() + offset, sizeof(word));
-  return __builtin_bswap64(word);
+  return std::byteswap(word);
 }
 
 RecordKeyBuilder session_key(SessionId id) {

@@ -76,8 +76,7 @@ const FieldInfo* resource_of(const std::vector<FieldInfo>& fields) {
 
 bool HttpRoute::has_path_parameter(std::string_view field) const {
   const std::string braced = "{" + std::string(field);
-  return pattern.find(braced + "}") != std::string::npos ||
-         pattern.find(braced + "...}") != std::string::npos;
+  return pattern.contains(braced + "}") || pattern.contains(braced + "...}");
 }
 
 HttpRoute http_route_of(const ServiceName& service, const VerbInfo& verb) {

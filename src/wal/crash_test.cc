@@ -110,9 +110,8 @@ void expect_nothing_lost(LogFixture& log, const std::string& where) {
     }
     size_t holes = 0;
     for (size_t i = 0; i < group->last.value(); ++i) {
-      const bool here = (" " + got + " ").find(" " + wanted[i] + " ") != std::string::npos;
-      const bool hole =
-          (" " + got + " ").find(" " + std::to_string(i + 1) + ":? ") != std::string::npos;
+      const bool here = (" " + got + " ").contains(" " + wanted[i] + " ");
+      const bool hole = (" " + got + " ").contains(" " + std::to_string(i + 1) + ":? ");
       EXPECT_TRUE(here != hole) << where << " " << got;
       holes += hole ? 1 : 0;
     }

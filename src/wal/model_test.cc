@@ -60,8 +60,7 @@ class ModelRun {
     log_.crash(CrashEffect::kKeep);
     for (auto& [path, node] : log_.disk.names()) {
       // Keep the flips sparse, so that both copies of a header are not lost at once.
-      const size_t flips =
-          path.find("segment") == std::string::npos ? 0 : 1 + node->bytes.size() / 1500;
+      const size_t flips = !path.contains("segment") ? 0 : 1 + node->bytes.size() / 1500;
       for (size_t i = 0; i < flips && !node->bytes.empty(); ++i) {
         log_.disk.flip(path, prng_.below(node->bytes.size()), static_cast<int>(i % 8));
       }

@@ -366,7 +366,7 @@ TEST(wal, a_log_of_small_writes_is_merged_even_if_it_is_never_compacted) {
   }
   size_t batches = 0;
   for (const auto& [path, node] : log.disk.names()) {
-    if (path.find("/segment-") != std::string::npos) {
+    if (path.contains("/segment-")) {
       batches += batches_of(log.disk, path).size();
     }
   }
@@ -425,7 +425,7 @@ TEST(wal, after_a_failed_sync_the_page_cache_is_not_trusted) {
 size_t segments_of(FaultyDisk& disk) {
   size_t count = 0;
   for (const auto& [path, node] : disk.names()) {
-    count += path.find("/segment-") != std::string::npos ? 1 : 0;
+    count += path.contains("/segment-") ? 1 : 0;
   }
   return count;
 }
@@ -487,7 +487,7 @@ TEST(wal, spare_segments_are_written_ahead_between_flushes) {
   log.loop.advance(Duration::millis(100));
   size_t spares = 0;
   for (const auto& [path, node] : log.disk.names()) {
-    if (path.find("/spare-") != std::string::npos) {
+    if (path.contains("/spare-")) {
       EXPECT_EQ(node->bytes.size(), 1024u * 1024);
       ++spares;
     }
@@ -498,7 +498,7 @@ TEST(wal, spare_segments_are_written_ahead_between_flushes) {
 size_t count(LogFixture& log, const std::string& part) {
   size_t found = 0;
   for (const auto& [path, node] : log.disk.names()) {
-    found += path.find(part) != std::string::npos && !path.ends_with(".new") ? 1 : 0;
+    found += path.contains(part) && !path.ends_with(".new") ? 1 : 0;
   }
   return found;
 }

@@ -85,7 +85,7 @@ std::string any_target(const http::Router::Route& route, Input& input) {
     target += "/" + (is_parameter ? percent_encode(input.text()) : std::string(segment));
   }
   for (size_t left = input.below(4); left > 0 && !route.doc.parameters.empty(); --left) {
-    target += target.find('?') == std::string::npos ? "?" : "&";
+    target += !target.contains('?') ? "?" : "&";
     target += std::string(input.one_of(route.doc.parameters).name) + "=";
     target += input.below(4) == 3 ? "true" : percent_encode(input.text());
   }

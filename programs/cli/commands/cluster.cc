@@ -116,7 +116,7 @@ std::string summary(const json::object& status) {
           " entries behind\n";
   // A halted group has no leader although its nodes are up. Its own message names the remedy.
   const auto reports_halt = [](const json::object& node) {
-    return get_text(node, "ready_why").find(" is halted ") != std::string::npos;
+    return get_text(node, "ready_why").contains(" is halted ");
   };
   const bool is_halted =
       reports_halt(status) || std::ranges::any_of(get_objects(status, "nodes"), reports_halt);

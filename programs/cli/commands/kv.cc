@@ -155,7 +155,7 @@ Command make_command(const CommandDefinition& definition,
   const auto words =
       static_cast<size_t>(std::ranges::count(definition.usage, ' ') + !definition.usage.empty());
   const auto optional = static_cast<size_t>(std::ranges::count(definition.usage, '['));
-  const bool is_variadic = definition.usage.find("...") != std::string_view::npos;
+  const bool is_variadic = definition.usage.contains("...");
   return with_verb_help(kv::kInfoOf<V>, {definition.name, definition.usage, definition.summary,
                                          definition.help, definition.flags, words - optional,
                                          is_variadic ? kVariadicArgsMax : words, run});

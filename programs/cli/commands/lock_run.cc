@@ -648,7 +648,7 @@ void print_holders(CommandContext& context, const LockRunOptions& options) {
     if (is_exclusive && options.wait > Duration()) {
       holders = describe_holders(context, name);
     }
-    if (!holders.empty() && holders.find(options.owner) == std::string::npos) {
+    if (!holders.empty() && !holders.contains(options.owner)) {
       context.io().error("waiting: " + escape_for_terminal(name) + " is held by " + holders + "\n");
     }
   }

@@ -63,7 +63,7 @@ std::map<std::string, std::set<std::string>> find_targets(const std::string& mes
     if (bool_of(object_of(message, "profile"), "test")) {
       targets[flag].insert(relative_to(folder, text_of(target, "src_path")));
     }
-    if (is_library && text_of(message, "package_id").find("path+file:") != std::string::npos) {
+    if (is_library && text_of(message, "package_id").contains("path+file:")) {
       library_test_settings.emplace(bool_of(target, "test"), bool_of(target, "doctest"));
       if (bool_of(target, "doctest")) {
         targets["--doc"].insert(std::string(kDocTests) + name);

@@ -57,7 +57,7 @@ GoTestArguments parse_go_arguments(const std::vector<std::string>& args) {
     const std::string name = arg.substr(begin, arg.find('=') - begin);
     std::vector<std::string> flag = {arg};
     const bool is_boolean_flag = is_one_of(name, kGoSwitches) || is_one_of(name, kGoOtherSwitches);
-    if (!is_boolean_flag && arg.find('=') == std::string::npos && at + 1 < args.size() &&
+    if (!is_boolean_flag && !arg.contains('=') && at + 1 < args.size() &&
         (is_one_of(name, kGoValueFlags) || !args[at + 1].starts_with("-"))) {
       flag.push_back(args[++at]);
     }
@@ -112,7 +112,7 @@ Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
   };
   const char* const goflags_env = std::getenv("GOFLAGS");
   const std::string goflags = goflags_env == nullptr ? "" : goflags_env;
-  if (goflags.find("-p=") != std::string::npos || goflags.find("profile") != std::string::npos) {
+  if (goflags.contains("-p=") || goflags.contains("profile")) {
     parsed.unsplittable_arg = "GOFLAGS";
   }
   TestSpec whole_suite = make_go_suite("go test", parsed.packages);

@@ -120,7 +120,7 @@ ShardableFiles list_jest_files(LaunchSpec command, const SuiteRequest& request) 
     return {files, kGlobalSetupReason};
   }
   if (std::atoi(text_of(shown_config, "version").c_str()) < kVersionWithShards ||
-      text_of(global, "testSequencer").find("@jest/test-sequencer") == std::string::npos) {
+      !text_of(global, "testSequencer").contains("@jest/test-sequencer")) {
     return {files, "this Jest version or its test sequencer may not support shards"};
   }
   return {files, files.empty() ? kListingFailedReason : ""};
@@ -234,7 +234,7 @@ class JestReader final : public ReportReader {
     }
     const std::string line = strip_control_codes(raw);
     if ((line.starts_with("Jest: ") || line.starts_with("ERROR: ")) &&
-        line.find(" threshold") != std::string::npos) {
+        line.contains(" threshold")) {
       errors_[""].push_back(line);
     }
     return false;
@@ -285,8 +285,8 @@ class JestReader final : public ReportReader {
     const std::string message = text_of(file, "message");
     const bool has_errors = !path.empty() && errors_.contains(path);
     has_failure_ = has_failure_ || has_failed_test || has_file_failed;
-    if (has_file_failed && (!has_failed_test || has_errors ||
-                            message.find("Test suite failed to run") != std::string::npos)) {
+    if (has_file_failed &&
+        (!has_failed_test || has_errors || message.contains("Test suite failed to run"))) {
       AttemptReport report =
           report_from_errors(path, has_errors ? errors_[path] : std::vector{message});
       report.outcome = Outcome::kFailed;

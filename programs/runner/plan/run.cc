@@ -504,7 +504,7 @@ void LocalRun::on_suite_exit(ProcessState& state, const ProcessEvent& event) {
   // single test, it stays failed. Packages, files and suites get a result only when they fail, so
   // they count as passed if the last retry had no failures.
   for (const auto& [name, record_id] : std::exchange(entry.earlier_failures, {})) {
-    const bool is_group = name == state.process.file || name.find("::") == std::string::npos;
+    const bool is_group = name == state.process.file || !name.contains("::");
     const bool has_passed = is_group && !state.has_failure && !is_interrupted_;
     AttemptReport report =
         has_passed ? AttemptReport() : ledger_.records()[record_id].attempts.back().report;

@@ -124,7 +124,7 @@ std::optional<RedisReply> parse_reply(std::string_view& bytes) {
     return std::nullopt;
   }
   RedisReply reply{header.kind, std::string(header.text), header.number, {}};
-  const bool is_aggregate = std::string_view("*~>%").find(header.kind) != std::string_view::npos;
+  const bool is_aggregate = std::string_view("*~>%").contains(header.kind);
   const int64_t count = header.kind == '%' ? 2 * header.number : header.number;
   for (int64_t at = 0; is_aggregate && at < count; ++at) {
     std::optional<RedisReply> element = parse_reply(rest);

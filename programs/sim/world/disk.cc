@@ -458,8 +458,7 @@ std::string DiskImage::overwrite_with_garbage(const std::string& path_fragment) 
 std::string DiskImage::damage(const std::string& path_fragment, size_t bytes) {
   std::vector<std::pair<std::string, InodeRef>> files;
   for (const auto& [path, inode] : durable_) {
-    if (inode != nullptr && !inode->durable.empty() &&
-        path.find(path_fragment) != std::string::npos) {
+    if (inode != nullptr && !inode->durable.empty() && path.contains(path_fragment)) {
       files.emplace_back(path, inode);
     }
   }

@@ -30,7 +30,7 @@ std::string_view value_of(const std::vector<JsonFieldCompleter::Member>& fields,
 // Returns true for the placeholder that Debezium sends instead of a large (TOAST) Postgres value
 // that an update has not changed. For binary columns, the placeholder is encoded in base64.
 bool is_toast_placeholder(std::string_view value) {
-  return value.find("\"__debezium_unavailable_value\"") != std::string_view::npos ||
+  return value.contains("\"__debezium_unavailable_value\"") ||
          value == "\"X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==\"";
 }
 
@@ -173,9 +173,8 @@ std::string_view ChangelogDecoder::payload_of(std::string_view text) {
   const auto has_field = [&fields](std::string_view name) {
     return std::ranges::any_of(fields, [name](const auto& field) { return field.name == name; });
   };
-  const bool is_envelope = text.find("\"payload\"") != std::string_view::npos &&
-                           json_.split(text, fields) && fields.size() == 2 && has_field("schema") &&
-                           has_field("payload");
+  const bool is_envelope = text.contains("\"payload\"") && json_.split(text, fields) &&
+                           fields.size() == 2 && has_field("schema") && has_field("payload");
   if (is_envelope) {
     return value_of(fields, "payload");
   }

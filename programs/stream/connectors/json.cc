@@ -448,8 +448,7 @@ char JsonFieldCompleter::peek() {
 std::string_view JsonFieldCompleter::unquoted(Name name) {
   name.remove_prefix(1);
   std::string_view text = name.substr(0, name.size() - 1);
-  if (text.find('\\') != std::string_view::npos &&
-      !JsonScanner(name, unescaped_).read_string(text)) {
+  if (text.contains('\\') && !JsonScanner(name, unescaped_).read_string(text)) {
     return {};
   }
   return text;

@@ -296,8 +296,7 @@ std::string option(const kernel::ConnectorTable& table, std::string_view name) {
 }
 
 Status with_table_name(const std::string& table, const Status& status) {
-  const bool is_named =
-      table.empty() || status.message().find("table " + table) != std::string::npos;
+  const bool is_named = table.empty() || status.message().contains("table " + table);
   if (status.ok() || is_named) {
     return status;
   }

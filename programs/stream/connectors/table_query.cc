@@ -107,7 +107,7 @@ kernel::ConnectorTable with_deletion_guards(kernel::ConnectorTable table) {
   std::string key_expressions;  // the expressions that the key may depend on
   for (size_t i = table.computed_columns.size(); table.is_changelog && i-- > 0;) {
     auto& [name, expression] = table.computed_columns[i];
-    if (std::ranges::count(table.key, name) > 0 || name.find('"') != std::string::npos ||
+    if (std::ranges::count(table.key, name) > 0 || name.contains('"') ||
         has_word(key_expressions, lower_case(name)) ||
         (name == table.event_time && has_word(lower_case(expression), "_timestamp"))) {
       key_expressions += lower_case(expression) + " ";

@@ -237,7 +237,7 @@ Result<std::string> FlinkClient::submit(const std::vector<std::string>& statemen
   }
   (void)call_api(gateway_, "DELETE", *session);
   for (const char* const symptom : {"ClassNotFoundException: quorate.", "identifier 'quorate"}) {
-    if (result.status().message().find(symptom) != std::string::npos) {
+    if (result.status().message().contains(symptom)) {
       return Status(Code::kPreconditionFailed,
                     "Flink lacks quorate-flink.jar, or has that of another release of Quorate. "
                     "Build it from the worker's release, and restart Flink");

@@ -367,7 +367,7 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
   }
   // Only a savepoint has a format that every state backend reads.
   if (runner_.state_backend != run_.state_backend && !run_.state_path.empty() &&
-      run_.state_path.find("/savepoint-") == std::string::npos) {
+      !run_.state_path.contains("/savepoint-")) {
     return Status(Code::kPreconditionFailed,
                   "the job has stopped without a savepoint, so its state backend cannot change. "
                   "Submit it " +
@@ -601,7 +601,7 @@ Status FlinkAttempt::read_failures() {
   if (checkpoint_.begun_at_ms > error->at_ms + kFlinkRecoveryMillis) {
     failures_ = 0;
   }
-  has_lost_input_ = error->root_cause.find("OffsetOutOfRangeException") != std::string::npos;
+  has_lost_input_ = error->root_cause.contains("OffsetOutOfRangeException");
   const bool has_recovered =
       job_status_.state == "FINISHED" ||
       (job_status_.state != "FAILED" && checkpoint_.begun_at_ms > error->at_ms);

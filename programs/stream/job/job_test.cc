@@ -530,7 +530,7 @@ TEST_F(Jobs, a_query_without_a_source_runs_once) {
     (*job)->enable_checkpoints(std::make_unique<Kept>(checkpoint), std::chrono::milliseconds(10));
     const Status status = (*job)->run();
     ASSERT_TRUE(status.ok()) << status.message();
-    EXPECT_EQ(checkpoint.bytes.find("{\"n\":4711}") != std::string::npos, is_first);
+    EXPECT_EQ(checkpoint.bytes.contains("{\"n\":4711}"), is_first);
   }
 }
 

@@ -32,7 +32,7 @@ std::string udf_step_name(const kernel::PlanNode& node, const StepMetrics::UdfSt
                         node.kind == kernel::PlanNode::Kind::kLookup ||
                         node.kind == kernel::PlanNode::Kind::kKeyedFunction;
   for (const auto& [function, name] : names) {
-    if (may_call && node.text.find(function + "(") != std::string::npos) {
+    if (may_call && node.text.contains(function + "(")) {
       return truncated(name);
     }
   }
@@ -60,7 +60,7 @@ void StepMetrics::add_plan(const kernel::Plan& plan, const std::string& target,
     // generated WHERE clause. The user did not write that clause, so it is not shown as a separate
     // step.
     const bool is_generated_filter = inputs.size() == 1 && steps_[inputs.front()].has_udf_name &&
-                                     node.text.find("_made IS NOT NULL") != std::string::npos;
+                                     node.text.contains("_made IS NOT NULL");
     const bool is_step_start =
         !name.empty() || (begins_step(node) && !is_generated_filter) || inputs.empty();
     // The rows of a materialized view are counted when they are written to it, so do not count them

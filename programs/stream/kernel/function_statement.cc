@@ -283,12 +283,12 @@ void mark_temporal_joins(std::string& script) {
 bool is_materialized_view(const duckdb::SQLStatement& statement) {
   return statement.type == duckdb::StatementType::CREATE_STATEMENT &&
          statement.Cast<duckdb::CreateStatement>().info->type == duckdb::CatalogType::TABLE_ENTRY &&
-         statement.query.find(kViewPlaceholder) != std::string::npos;
+         statement.query.contains(kViewPlaceholder);
 }
 
 bool is_placeholder(const duckdb::SQLStatement& statement) {
   return statement.type == duckdb::StatementType::CALL_STATEMENT &&
-         statement.query.find(kPlaceholder) != std::string::npos;
+         statement.query.contains(kPlaceholder);
 }
 
 }  // namespace quorate::stream::kernel

@@ -14,7 +14,7 @@ namespace {
 constexpr size_t kDerivationBytesMax = 200;
 
 std::string bounded_derivation(const std::string& text) {
-  if (text.find(kUnknownKeyFunction) != std::string::npos) {
+  if (text.contains(kUnknownKeyFunction)) {
     return kUnknownKeyFunction;
   }
   return text.size() > kDerivationBytesMax ? "#" + std::to_string(hash64(text)) : text;
@@ -59,7 +59,7 @@ std::string definition_of_column(const ConnectorTable& table, const std::string&
       text += " = " + bound;
     }
     for (const auto& [earlier, definition] : definitions) {
-      if (column.expression.find(earlier) != std::string::npos) {
+      if (column.expression.contains(earlier)) {
         text += " with " + definition;
       }
     }
@@ -92,8 +92,7 @@ ColumnOrigin origin_of_step(const PythonFunction& function,
   for (const ColumnOrigin& argument : arguments) {
     row.fields.insert(argument.fields.begin(), argument.fields.end());
   }
-  if (function.fingerprints().empty() &&
-      function.option("step").find("key_by ") != std::string::npos) {
+  if (function.fingerprints().empty() && function.option("step").contains("key_by ")) {
     row.fields["key"] = from_each(sources, kUnknownKeyFunction);
   }
   for (const std::string& fingerprint : function.fingerprints()) {

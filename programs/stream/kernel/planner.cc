@@ -1007,7 +1007,7 @@ void Planner::record_max_filter(const duckdb::LogicalComparisonJoin& join,
 
 // A helper of find_max_filter(). Returns true if the column `value` is the result of a windowed
 // count(), and the column `largest` is max(value) for each window.
-bool Planner::is_maximum(const ColumnOrigin& largest, const ColumnOrigin& value) const {
+bool Planner::is_maximum(const NodeColumn& largest, const NodeColumn& value) const {
   const PlanNode& max_node = nodes_[largest.node];
   const PlanNode& count_node = nodes_[value.node];
   if (max_node.kind != PlanNode::Kind::kAggregate ||
@@ -1034,7 +1034,7 @@ bool Planner::is_maximum(const ColumnOrigin& largest, const ColumnOrigin& value)
 // window start or the same window end.
 bool Planner::joins_on_window_bound(const duckdb::LogicalComparisonJoin& join, size_t first_node,
                                     size_t second_node) const {
-  const auto window_bound_number = [&](const std::optional<ColumnOrigin>& column, size_t node) {
+  const auto window_bound_number = [&](const std::optional<NodeColumn>& column, size_t node) {
     const GroupBySpec& aggregation = *nodes_[node].aggregation;
     const size_t window_start_column = aggregation.keys.size() + aggregation.result_types.size();
     return column && column->node == node && column->column >= window_start_column
@@ -1055,7 +1055,7 @@ bool Planner::joins_on_window_bound(const duckdb::LogicalComparisonJoin& join, s
   });
 }
 
-std::optional<Planner::ColumnOrigin> Planner::origin_of(size_t node, size_t column) const {
+std::optional<Planner::NodeColumn> Planner::origin_of(size_t node, size_t column) const {
   while (nodes_[node].kind == PlanNode::Kind::kMap) {
     const auto input_column = nodes_[node].map->source_column(column);
     if (!input_column) {
@@ -1064,10 +1064,10 @@ std::optional<Planner::ColumnOrigin> Planner::origin_of(size_t node, size_t colu
     node = nodes_[node].inputs[0];
     column = *input_column;
   }
-  return ColumnOrigin{node, column};
+  return NodeColumn{node, column};
 }
 
-std::optional<Planner::ColumnOrigin> Planner::origin_of(const duckdb::Expression& column) const {
+std::optional<Planner::NodeColumn> Planner::origin_of(const duckdb::Expression& column) const {
   if (column.GetExpressionClass() != duckdb::ExpressionClass::BOUND_COLUMN_REF) {
     return std::nullopt;
   }

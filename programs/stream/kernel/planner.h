@@ -330,14 +330,14 @@ class Planner {
   void record_max_filter(const duckdb::LogicalComparisonJoin& join, const duckdb::Expression& value,
                          const duckdb::Expression& largest);
   // The node and column that computed a value, before any projections that only copy it.
-  struct ColumnOrigin {
+  struct NodeColumn {
     size_t node = 0;
     size_t column = 0;
-    bool operator==(const ColumnOrigin&) const = default;
+    bool operator==(const NodeColumn&) const = default;
   };
-  [[nodiscard]] std::optional<ColumnOrigin> origin_of(size_t node, size_t column) const;
-  [[nodiscard]] std::optional<ColumnOrigin> origin_of(const duckdb::Expression& column) const;
-  [[nodiscard]] bool is_maximum(const ColumnOrigin& largest, const ColumnOrigin& value) const;
+  [[nodiscard]] std::optional<NodeColumn> origin_of(size_t node, size_t column) const;
+  [[nodiscard]] std::optional<NodeColumn> origin_of(const duckdb::Expression& column) const;
+  [[nodiscard]] bool is_maximum(const NodeColumn& largest, const NodeColumn& value) const;
   [[nodiscard]] bool joins_on_window_bound(const duckdb::LogicalComparisonJoin& join,
                                            size_t first_node, size_t second_node) const;
   [[nodiscard]] size_t count_consumers(size_t node) const;

@@ -22,8 +22,8 @@ constexpr char kAmbiguousStep[] =
 // 0.3.0 kept that plan for the jobs that had it.
 bool may_have_old_plan(const StepDescription& saved) {
   return saved.definition == kUndescribedQuery ||
-         saved.definition.find("join, ") != std::string::npos ||  // a join without keys
-         saved.definition.find("; cross_product") != std::string::npos;
+         saved.definition.contains("join, ") ||  // a join without keys
+         saved.definition.contains("; cross_product");
 }
 
 // The Python builder calls its views step_1, step_2 and so on, unless the user names them.
@@ -455,7 +455,7 @@ Result<StateTransfer> plan_transfer(const StateDescription& saved, const JobPlan
 }
 
 bool may_drop_state(const JobPlan& job, const std::string& name) {
-  return ("," + job.spec().drop_state + ",").find("," + name + ",") != std::string::npos;
+  return ("," + job.spec().drop_state + ",").contains("," + name + ",");
 }
 
 }  // namespace quorate::stream

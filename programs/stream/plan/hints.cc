@@ -46,7 +46,7 @@ std::string to_upper(std::string_view text) {
 
 std::string syntax_hint(std::string_view error) {
   const std::string text = to_upper(error);
-  if (text.find("NOT ALLOWED INSIDE OF GENERATED COLUMN") != std::string::npos) {
+  if (text.contains("NOT ALLOWED INSIDE OF GENERATED COLUMN")) {
     return "In a computed column, refer to a nested field like this: (payload).sent";
   }
   for (const ErrorHint& hint : kHints) {

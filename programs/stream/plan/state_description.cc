@@ -170,7 +170,7 @@ class StateDescriber {
   [[nodiscard]] std::set<std::string> fingerprints_of(const kernel::PlanNode& node) const {
     std::set<std::string> all;
     for (const kernel::Statement& statement : job_.statements()) {
-      if (node.text.find(statement.function.name + "(") != std::string::npos) {
+      if (node.text.contains(statement.function.name + "(")) {
         std::ranges::copy(statement.function.fingerprints(), std::inserter(all, all.end()));
       }
     }
@@ -180,7 +180,7 @@ class StateDescriber {
   void add_traits(const kernel::PlanNode& node, const Upstream& upstream,
                   StepDescription& step) const {
     for (const auto& [source, key] : node.step.key) {
-      if (key.find(kernel::kUnknownKeyFunction) == std::string::npos) {
+      if (!key.contains(kernel::kUnknownKeyFunction)) {
         step.add_trait(trait::kKeyPrefix + source, key);
       }
     }

@@ -46,8 +46,8 @@ std::string uri_encode(std::string_view text, bool keep_slash) {
   std::string result;
   for (const char c : text) {
     const auto byte = static_cast<unsigned char>(c);
-    const bool is_unreserved = (byte < 128 && std::isalnum(byte) != 0) ||
-                               std::string_view("-_.~").find(c) != std::string_view::npos;
+    const bool is_unreserved =
+        (byte < 128 && std::isalnum(byte) != 0) || std::string_view("-_.~").contains(c);
     if (is_unreserved || (c == '/' && keep_slash)) {
       result += c;
     } else {

@@ -576,7 +576,7 @@ namespace {
 // True if an If-None-Match header matches this ETag. The header may have one tag, a list of tags,
 // or *. Weak tags (W/"...") match too.
 bool matches_etag(std::string_view header, std::string_view etag) {
-  return header == "*" || header.find(etag) != std::string_view::npos;
+  return header == "*" || header.contains(etag);
 }
 
 // Returns the ETag of a key: the revision of its last change, and its expiry time if it has one. A
@@ -973,8 +973,7 @@ bool is_import_export_command(redis::Arguments words) {
   const std::string full_name =
       name + " " + lower_case(words.size() > 1 ? words[1].substr(0, 8) : "");
   const auto is_listed = [](const std::string& text) {
-    return text.find(',') == std::string::npos &&
-           kImportExportCommands.find("," + text + ",") != std::string_view::npos;
+    return !text.contains(',') && kImportExportCommands.contains("," + text + ",");
   };
   return is_listed(name) || is_listed(full_name);
 }

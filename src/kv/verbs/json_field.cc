@@ -211,7 +211,7 @@ class JsonFieldParser {
   [[nodiscard]] size_t escape_length(size_t at) const {
     const char c = at + 1 < rest_.size() ? rest_[at + 1] : '\0';
     if (c != 'u') {
-      if (std::string_view("\"\\/bfnrt").find(c) == std::string_view::npos) {
+      if (!std::string_view("\"\\/bfnrt").contains(c)) {
         return 0;
       }
       return 2;
@@ -376,8 +376,8 @@ std::string unescape(std::string_view text) {
 }
 
 Status check_path(std::string_view path) {
-  const bool has_empty_name = path.empty() || path.front() == '.' || path.back() == '.' ||
-                              path.find("..") != std::string_view::npos;
+  const bool has_empty_name =
+      path.empty() || path.front() == '.' || path.back() == '.' || path.contains("..");
   if (has_empty_name || path.size() > limits::kKvIndexPathBytesMax) {
     return Status(Code::kInvalidArgument,
                   "a path must be field names separated by dots, of at most " +

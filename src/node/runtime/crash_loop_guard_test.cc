@@ -50,7 +50,7 @@ class CrashLoopGuardTest : public OneNode {
   }
 
   [[nodiscard]] bool says(std::string_view text) const {
-    return node_->replicas().halted().at(kGroup).find(text) != std::string::npos;
+    return node_->replicas().halted().at(kGroup).contains(text);
   }
 
   void TearDown() override { stop(); }

@@ -17,7 +17,7 @@ namespace {
 // That includes the item's share of the temporary buffer of the sort.
 constexpr uint64_t kSortItemBytes = 128;
 
-bool has_star(std::string_view pattern) { return pattern.find('*') != std::string_view::npos; }
+bool has_star(std::string_view pattern) { return pattern.contains('*'); }
 
 class SortCommand {
  public:

@@ -26,7 +26,7 @@ struct ReplyElement {
   }
   element = {.kind = bytes.front(), .text = bytes.substr(1, line_end - 1)};
   size_t size = line_end + kCrlf.size();
-  if (std::string_view(":$=*%~>|").find(element.kind) != std::string_view::npos &&
+  if (std::string_view(":$=*%~>|").contains(element.kind) &&
       !parse_whole_number(element.text, element.number)) {
     return false;
   }

@@ -138,7 +138,7 @@ TEST_F(SharedBatchTest, a_batch_pauses_only_between_transactions) {
   harness_.peer("a").round_trip(command_of({"SET", "{n}large", std::string(1'100'000, 'v')}));
   groups_.proposals = 0;
   send("INCR n;MULTI;GET {n}large;INCR n;EXEC;INCR n;MULTI;INCR n;INCR n;EXEC");
-  EXPECT_TRUE(harness_.peer("a").receive().find("v\r\n:2\r\n") != std::string::npos);
+  EXPECT_TRUE(harness_.peer("a").receive().contains("v\r\n:2\r\n"));
   EXPECT_EQ(received(), ":3 *2 :4 :5 ");
   EXPECT_EQ(groups_.proposals, 2u);
 }

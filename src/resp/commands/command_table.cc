@@ -53,7 +53,7 @@ void append_alternative(Arguments arguments, std::string& error) {
   const std::string name = word(0);
   for (const std::string& key : {name, name + " " + word(1), name.substr(0, name.find('.') + 1)}) {
     for (const auto& [names, advice] : kAlternatives) {
-      if (names.find("," + key + ",") != std::string_view::npos) {
+      if (names.contains("," + key + ",")) {
         error.append(error.ends_with(' ') ? "(" : " (").append(advice).append(")");
         return;
       }

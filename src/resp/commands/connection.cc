@@ -657,9 +657,9 @@ struct ClientListRequest {
       const std::string_view line =
           lines.substr(0, std::min(lines.find('\n'), lines.size() - 1) + 1);
       lines.remove_prefix(line.size());
-      const bool is_subscriber = line.find(" flags=P") != std::string_view::npos;
+      const bool is_subscriber = line.contains(" flags=P");
       if ((!type || equals_ignore_case(*type, is_subscriber ? "pubsub" : "normal")) &&
-          line.find(user_filter) != std::string_view::npos) {
+          line.contains(user_filter)) {
         text += line;
       }
     }

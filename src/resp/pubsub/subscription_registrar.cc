@@ -122,7 +122,7 @@ void SubscriptionRegistrar::send_to(GroupId group) {
   GroupProgress& progress = groups_.at(group);
   const auto on_answer = [this, group, &progress](const Result<kv::RedisBatchResult>& result,
                                                   const state::AnswerOrigin&) {
-    progress.has_failed = !result.ok() || result->replies.find('-') != std::string_view::npos;
+    progress.has_failed = !result.ok() || result->replies.contains('-');
     if (!progress.has_failed) {
       return on_stored(group, result->revision);
     }

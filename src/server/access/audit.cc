@@ -475,7 +475,7 @@ Status AuditLogVerifier::check_removal(std::string_view body) {
            removal_action(first_line_number_ - 1) + R"(","outcome":")";
   };
   std::string fields = fields_with("action");
-  if (body.find(fields) == std::string_view::npos) {
+  if (!body.contains(fields)) {
     fields = fields_with("deed");  // the line may be from 0.3.0
   }
   const size_t found = body.find(fields);

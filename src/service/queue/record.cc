@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/queue/record.h"
 
+#include <bit>
+
 #include "verb/fence.h"
 
 #include "base/limits.h"
@@ -36,7 +38,7 @@ std::string prefix_of(RecordKind kind, QueueIncarnation queue) {
 std::string key_of(RecordKind kind, QueueIncarnation queue, MessageId id) {
   std::string key = prefix_of(kind, queue);
   // Big-endian, so that the keys sort by message id.
-  Writer(key).u64(__builtin_bswap64(id.value()));
+  Writer(key).u64(std::byteswap(id.value()));
   return key;
 }
 
@@ -63,7 +65,7 @@ bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
     case RecordKind::kDeliveryState:
     case RecordKind::kDead:
       parsed_key.queue = reader.id<QueueIncarnation>();
-      parsed_key.id = MessageId(__builtin_bswap64(reader.u64()));
+      parsed_key.id = MessageId(std::byteswap(reader.u64()));
       return reader.done() && !parsed_key.queue.none() && !parsed_key.id.none();
     case RecordKind::kDedup:
     case RecordKind::kFenceWatermark:

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/stream/record.h"
 
+#include <bit>
+
 #include "base/codec.h"
 #include "base/limits.h"
 
@@ -26,7 +28,7 @@ std::string savepoint_prefix(const PoolScopedName& job) {
 
 std::string savepoint_key(const PoolScopedName& job, uint64_t number) {
   std::string key = savepoint_prefix(job);
-  Writer(key).u64(__builtin_bswap64(number));
+  Writer(key).u64(std::byteswap(number));
   return key;
 }
 
@@ -43,7 +45,7 @@ bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
   parsed_key.scoped_name.pool = reader.bytes();
   if (parsed_key.kind == RecordKind::kSavepoint) {
     parsed_key.scoped_name.name = reader.bytes();
-    parsed_key.number = __builtin_bswap64(reader.u64());
+    parsed_key.number = std::byteswap(reader.u64());
   } else {
     parsed_key.scoped_name.name = reader.rest();
   }

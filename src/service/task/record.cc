@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/task/record.h"
 
+#include <bit>
+
 #include "base/codec.h"
 #include "base/limits.h"
 
@@ -12,15 +14,15 @@ bool is_valid_name(std::string_view name, size_t max) {
 }
 
 bool parse_task_key(Reader& reader, ParsedTableKey& parsed_key) {
-  parsed_key.run = RunNumber(__builtin_bswap64(reader.u64()));
-  parsed_key.task = TaskNumber(__builtin_bswap32(reader.u32()));
+  parsed_key.run = RunNumber(std::byteswap(reader.u64()));
+  parsed_key.task = TaskNumber(std::byteswap(reader.u32()));
   const uint8_t kind_byte = reader.u8();
   if (!reader.ok() || kind_byte > static_cast<uint8_t>(TaskRecordKind::kAttemptRecord)) {
     return false;
   }
   parsed_key.task_record_kind = static_cast<TaskRecordKind>(kind_byte);
   if (parsed_key.task_record_kind == TaskRecordKind::kAttemptRecord) {
-    parsed_key.token = Sequence(__builtin_bswap64(reader.u64()));
+    parsed_key.token = Sequence(std::byteswap(reader.u64()));
   }
   return reader.done() && !parsed_key.run.none() && !parsed_key.task.none();
 }
@@ -47,7 +49,7 @@ std::string retained_lock_key(std::string_view pool, std::string_view name) {
 
 std::string run_key(RecordKind kind, RunNumber run) {
   std::string key(1, static_cast<char>(kind));
-  Writer(key).u64(__builtin_bswap64(run.value()));
+  Writer(key).u64(std::byteswap(run.value()));
   return key;
 }
 
@@ -58,15 +60,15 @@ std::string unfit_worker_key(RunNumber run, std::string_view worker) {
 std::string task_key(RunNumber run, TaskNumber task, TaskRecordKind kind) {
   std::string key(1, static_cast<char>(RecordKind::kTask));
   Writer writer(key);
-  writer.u64(__builtin_bswap64(run.value()));
-  writer.u32(__builtin_bswap32(task.value()));
+  writer.u64(std::byteswap(run.value()));
+  writer.u32(std::byteswap(task.value()));
   writer.u8(static_cast<uint8_t>(kind));
   return key;
 }
 
 std::string attempt_key(const AttemptId& attempt) {
   std::string key = task_key(attempt.run, attempt.task, TaskRecordKind::kAttemptRecord);
-  Writer(key).u64(__builtin_bswap64(attempt.token.value()));
+  Writer(key).u64(std::byteswap(attempt.token.value()));
   return key;
 }
 
@@ -112,7 +114,7 @@ bool parse_key(std::string_view key, ParsedTableKey& parsed_key) {
     case RecordKind::kRun:
     case RecordKind::kSharedData:
     case RecordKind::kUnfitWorker:
-      parsed_key.run = RunNumber(__builtin_bswap64(reader.u64()));
+      parsed_key.run = RunNumber(std::byteswap(reader.u64()));
       parsed_key.name = reader.rest();
       return reader.done() && !parsed_key.run.none() &&
              parsed_key.name.empty() == (parsed_key.kind != RecordKind::kUnfitWorker);

@@ -112,7 +112,7 @@ HistoryPage SuiteHistory::page(const History& query) const {
     }
     page.next = name;
     const TestHistoryRecord test = decode_record<TestHistoryRecord>(cursor.record());
-    if (!query.flaky || test.recent_results.find('f') != std::string_view::npos) {
+    if (!query.flaky || test.recent_results.contains('f')) {
       page.tests.push_back({name, test.expected_duration, test.runs, test.failures, test.flakes,
                             test.recent_results});
     }

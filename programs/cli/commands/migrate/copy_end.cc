@@ -30,9 +30,9 @@ class RedisEnd final : public CopyEnd {
     }
     const Result<ReplyTree> info = run_one({"INFO"});
     RETURN_IF_ERROR(info);
-    is_quorate = info->text.find("quorate_version:") != std::string::npos;
+    is_quorate = info->text.contains("quorate_version:");
     // Every node of Quorate serves all slots.
-    if (!is_quorate && info->text.find("cluster_enabled:1") != std::string::npos) {
+    if (!is_quorate && info->text.contains("cluster_enabled:1")) {
       return read_slots();
     }
     return Status::success();

@@ -136,7 +136,7 @@ Status RedisServerEndpoint::connect(const RedisUrl& url, const std::string& ca_f
     handshake = {"AUTH", url.password};
   }
   const Status status = run_one(handshake).status();
-  if (status.message().find("NOAUTH") != std::string::npos) {
+  if (status.message().contains("NOAUTH")) {
     return Status(status.code(),
                   "the Redis at " + url.address.host +
                       " needs a password: put it into the URL, or set REDISCLI_AUTH");
@@ -183,8 +183,7 @@ Status RedisServerEndpoint::add_tls(const std::string& host, const std::string& 
 bool RedisServerEndpoint::next_element(redis::ReplyElement& element) {
   for (;;) {
     std::string_view rest = std::string_view(received_).substr(parsed_bytes_);
-    if (!rest.empty() &&
-        std::string_view("+-:$*_%>").find(rest.front()) == std::string_view::npos) {
+    if (!rest.empty() && !std::string_view("+-:$*_%>").contains(rest.front())) {
       return false;
     }
     if (redis::consume_element(rest, element)) {

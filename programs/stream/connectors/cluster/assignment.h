@@ -69,7 +69,7 @@ struct Assignment {
   // Returns true if the job has work to finish when it loses the assignment: to stop its run in
   // Flink, or to commit the offsets of its last rows, from which another consumer may continue.
   [[nodiscard]] bool stops_gracefully() const {
-    return !runner.empty() || script.find("group.id") != std::string::npos;
+    return !runner.empty() || script.contains("group.id");
   }
   static void fields(auto& self, auto& io) {
     io("worker", self.worker);

@@ -585,7 +585,7 @@ class RedisStreamWriter {
         args.emplace_back(rows[row]);
       }
       const Status status = send(args);
-      if (status.message().find("the counter is lost") == std::string::npos) {
+      if (!status.message().contains("the counter is lost")) {
         RETURN_IF_ERROR(status);
       } else {
         return lost_counter_error(first);
@@ -638,7 +638,7 @@ Result<std::string> counters_key_of(const std::string& stream) {
   if (close != std::string::npos && close > open + 1) {
     return stream + ":written";
   }
-  if (stream.find('}') != std::string::npos) {
+  if (stream.contains('}')) {
     return Status(Code::kInvalidArgument,
                   "a stream name may contain '}' only as part of a hash tag");
   }
@@ -708,8 +708,7 @@ Result<std::unique_ptr<Sink>> ClusterTableConnector::open_sink(
   const auto client = client_of(option(table, "keyspace"));
   RETURN_IF_ERROR(client);
   if (const auto info = (*client)->command({"INFO", "persistence"}).wait();
-      assignment_ != nullptr && info.ok() &&
-      info->text.find("volatile_keyspace:1") != std::string::npos) {
+      assignment_ != nullptr && info.ok() && info->text.contains("volatile_keyspace:1")) {
     return volatile_sink_error(table);
   }
   if (has_keyed_rows(table)) {

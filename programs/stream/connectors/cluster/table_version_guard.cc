@@ -268,7 +268,7 @@ Status TableVersionGuard::restore(std::string_view saved, bool accepts_edits) {
     }
     for (const auto& [name, declared_version] : declared) {
       const bool is_edited = accepts_edits && place_of(name.second) == place_of(version.field) &&
-                             saved.find(declared_version.table_identity) == std::string_view::npos;
+                             !saved.contains(declared_version.table_identity);
       const bool is_same = declared_version.table_identity == version.table_identity;
       if ((is_same || is_edited) && declared_version.keyspace == version.keyspace) {
         if (declared_version.keys) {
@@ -540,8 +540,7 @@ Result<std::string> TableVersionGuard::find_mismatch(const VersionMark& version,
         "its version mark was deleted or evicted, or another job has taken over its keys");
   }
   for (const auto& [field, value] : fields) {
-    if (value.find(' ') != std::string::npos && value.find('/') == std::string::npos &&
-        first_word(value) != kInitialVersionMark) {
+    if (value.contains(' ') && !value.contains('/') && first_word(value) != kInitialVersionMark) {
       return std::string("`quorate stream run` has written this table, and may still be running");
     }
   }

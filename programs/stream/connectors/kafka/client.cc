@@ -47,7 +47,7 @@ Result<Settings> all_settings(const kernel::ConnectorTable& table, rd_kafka_type
   RETURN_IF_ERROR(merged);
   required.emplace_back("bootstrap.servers", option(table, "brokers"));
   for (const auto& [name, value] : required) {
-    const auto found = std::ranges::find(*merged, name, &Settings::value_type::first);
+    const auto found = std::ranges::find(*merged, name, &Setting::first);
     // The user must not change a setting that the job needs (`required`). Only group.id is replaced
     // silently: a sink needs its own consumer group, whose offset counts the records it has
     // written.
@@ -80,7 +80,7 @@ Result<Settings> user_settings(const kernel::ConnectorTable& table) {
 }
 
 Result<ClientHandle> connect(const kernel::ConnectorTable& table, rd_kafka_type_t type,
-                             const Settings& settings, OnDelivery on_delivery) {
+                             std::initializer_list<Setting> settings, OnDelivery on_delivery) {
   const auto merged = all_settings(table, type, settings);
   RETURN_IF_ERROR(merged);
   char error_text[512] = {};

@@ -6,6 +6,7 @@
 #include <librdkafka/rdkafka.h>
 
 #include <cstdint>
+#include <initializer_list>
 #include <map>
 #include <memory>
 #include <string>
@@ -40,10 +41,12 @@ inline constexpr int kTimeoutMillis = 30'000;
 // QUORATE_KAFKA_SETTINGS and in the table option `settings`; the option overrides the variable.
 // connect() fails if a user's property conflicts with the argument. A producer calls `on_delivery`
 // from rd_kafka_poll() with each delivery report.
-using Settings = std::vector<std::pair<std::string, std::string>>;
+using Setting = std::pair<std::string, std::string>;
+using Settings = std::vector<Setting>;
 using OnDelivery = void (*)(rd_kafka_t*, const rd_kafka_message_t*, void*);
 [[nodiscard]] Result<ClientHandle> connect(const kernel::ConnectorTable& table,
-                                           rd_kafka_type_t type, const Settings& settings,
+                                           rd_kafka_type_t type,
+                                           std::initializer_list<Setting> settings,
                                            OnDelivery on_delivery = nullptr);
 
 // Returns the settings of QUORATE_KAFKA_SETTINGS, followed by those of the option `settings`.

@@ -52,7 +52,7 @@ std::string metadata_sql(const kernel::ConnectorTable& table) {
 }
 
 void add_header(std::string_view header, rd_kafka_headers_t* headers) {
-  const bool has_value = header.find(':') != std::string_view::npos;
+  const bool has_value = header.contains(':');
   const auto name = base64_decode(take_until(':', header));
   const auto value = base64_decode(header);
   ASSERT(name && value, "metadata_sql() writes base64");

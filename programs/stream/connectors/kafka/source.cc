@@ -147,7 +147,7 @@ class KafkaSource final : public Source {
     is_bounded_ = option(table_, "stop") == "latest";
     const auto settings = user_settings(table_);
     RETURN_IF_ERROR(settings);
-    if (std::ranges::count(*settings, "group.id", &Settings::value_type::first) > 0) {
+    if (std::ranges::count(*settings, "group.id", &Setting::first) > 0) {
       group_.emplace(client_.get(), topic_of(table_));
     } else if (starts_at_group()) {
       return Status(Code::kInvalidArgument,

@@ -106,7 +106,7 @@ std::optional<FlinkCall> as_arg_min_max(FlinkRelation& rows,
     }
     const std::string modifiers = sort_key ? sort_key->GetChildren()[i + 1]->ToString() : "";
     const auto has_modifier = [upper = duckdb::StringUtil::Upper(modifiers)](const char* word) {
-      return upper.find(word) != std::string::npos;
+      return upper.contains(word);
     };
     orders.push_back({rows.ensure_field(value), has_modifier("DESC"), has_modifier("FIRST")});
   }

@@ -67,7 +67,7 @@ constexpr std::string_view kFlinkCasts = "id fd zt tz";
 struct NeedsDuckDb {};
 
 bool is_listed_in(std::string_view words, std::string_view word) {
-  return (" " + std::string(words) + " ").find(" " + std::string(word) + " ") != std::string::npos;
+  return (" " + std::string(words) + " ").contains(" " + std::string(word) + " ");
 }
 
 char type_code(const duckdb::LogicalType& type) {

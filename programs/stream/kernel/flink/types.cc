@@ -68,7 +68,7 @@ std::string scalar_text(const duckdb::Value& value) {
   const duckdb::LogicalTypeId id = value.type().id();
   const std::string text = value.ToString();
   const bool is_time = id == TIMESTAMP || id == TIMESTAMP_TZ || id == DATE;
-  if ((is_time && (text.find('-') != 4 || text.find('(') != std::string::npos)) ||
+  if ((is_time && (text.find('-') != 4 || text.contains('('))) ||
       (id == HUGEINT && text.size() - text.starts_with('-') > 38)) {
     throw_unsupported_in_flink("the value " + text);
   }

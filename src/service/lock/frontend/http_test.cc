@@ -9,9 +9,7 @@
 namespace quorate::http {
 namespace {
 
-bool has(const Response& response, std::string_view part) {
-  return response.body.find(part) != std::string::npos;
-}
+bool has(const Response& response, std::string_view part) { return response.body.contains(part); }
 
 TEST_F(LocksOverHttp, a_lock_can_be_acquired_inspected_and_released) {
   EXPECT_EQ(post("/v1/locks/a/b/acquire", R"({"owner":"me","lease":"8s"})").body,

@@ -22,9 +22,7 @@ std::unique_ptr<state::AnyMachine> make() {
   return state::make_machine_adapter<service::queue::State>();
 }
 
-bool has(const Response& response, std::string_view part) {
-  return response.body.find(part) != std::string::npos;
-}
+bool has(const Response& response, std::string_view part) { return response.body.contains(part); }
 
 class QueuesOverHttp : public ::testing::Test {
  protected:
