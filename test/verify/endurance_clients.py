@@ -7,6 +7,7 @@ needs no history. A step checks the old data that it removes, which keeps the li
 """
 import collections
 import contextlib
+import functools
 import random
 import reprlib
 import time
@@ -39,17 +40,18 @@ class Connection:
     CALLS_MAX = 50
     TRANSIENT = ("CLUSTERDOWN", "BUSY", "TIMEOUT", "UNKNOWN")
 
-    def __init__(self, nodes, home, keyspace=None, **credentials):
+    def __init__(self, nodes, home, keyspace=None, database=0, **credentials):
         def select_keyspace(link):
             link.on_connect()
             link.send_command("KV.USE", keyspace)
             link.read_response()
-        options = {**OPTIONS, "socket_timeout": 2, **credentials,
+        options = {**OPTIONS, "socket_timeout": 2, "db": database, **credentials,
                    "redis_connect_func": select_keyspace if keyspace else None}
         self._links = [(redis.SSLConnection if credentials else redis.Connection)(
             host=node.client_host, port=node.resp, **options) for node in nodes]
         self._home = self._current = home % len(nodes)
         self._calls = 0
+        self.in_database = functools.partial(Connection, nodes, home, keyspace, **credentials)
 
     def call(self, *command):
         return self.retry(lambda _: command)
@@ -145,6 +147,33 @@ class Keys(Workload):
 
     def _value(self, number):
         return random.Random(f"{self.name}:{number}").randbytes(self.VALUE_BYTES)
+
+
+class Backlog(Workload):
+    """A long list of jobs. Each step pushes one at its tail, and pops one from its head."""
+    LENGTH, JOB_BYTES, PAGE = 10_000, 2 << 10, 500
+
+    def __init__(self, connection):
+        super().__init__("backlog")
+        self.connection = connection
+        for first in range(0, self.LENGTH, self.PAGE):
+            connection.once("RPUSH", "jobs", *self._jobs(first, self.PAGE))
+
+    def execute(self, number):
+        length = self.timed(self.connection.once, "RPUSH", "jobs",
+                            *self._jobs(self.LENGTH + self.steps, 1))
+        expect("the length of the backlog", length, self.LENGTH + 1)
+        expect("the oldest job", [self.connection.once("LPOP", "jobs")], self._jobs(self.steps, 1))
+
+    def check_stored(self, connection):
+        expect("the length of the backlog", connection.call("LLEN", "jobs"), self.LENGTH)
+        for first in range(0, self.LENGTH, self.PAGE):
+            page = connection.call("LRANGE", "jobs", first, first + self.PAGE - 1)
+            expect(f"the page of jobs at {first}", page, self._jobs(self.steps + first, self.PAGE))
+
+    def _jobs(self, first, count):
+        return [random.Random(number).randbytes(self.JOB_BYTES)
+                for number in range(first, first + count)]
 
 
 class Locks(Workload):

@@ -20,17 +20,18 @@ import time
 import traceback
 
 from cluster import BINARY, Cluster
-from endurance_clients import (STALLED_AFTER, Cache, Connection, KeyedStreamJob, Keys, Locks, Queue,
-                               StreamJob, VolatileKeys)
+from endurance_clients import (STALLED_AFTER, Backlog, Cache, Connection, KeyedStreamJob, Keys,
+                               Locks, Queue, StreamJob, VolatileKeys)
 from loop_disk import run
 from network import Network, inside
 from redis_servers import ROOT_TOKEN, SETTINGS, BalancedNodes
 from redis_together import Application, declaration
+from spill import SPILL_EVERYTHING, spilled_bytes
 from verify_servers import Defect, count_unequal
 
 # With small logs, the disk use reaches its bound within minutes, even at a moderate load.
 NODE_SETTINGS = {"consensus.preset": "production", "loop.io_threads": 2,
-                 "storage.snapshot_log_bytes": "1MiB"}
+                 "storage.snapshot_log_bytes": "1MiB", **SPILL_EVERYTHING}
 STEP_SECONDS = 0.2
 # Seconds. A long outage outlasts the 10 s for which a node waits for a leader.
 SHORT, LONG = 4, 12
@@ -212,7 +213,8 @@ class Run:
         run_cli(*VolatileKeys.CREATE, environment=self.environment)
         self.jobs = [StreamJob(self.connect(0)), KeyedStreamJob(self.connect(2))]
         self.workloads = [*(Keys(f"keys {home + 1}", self.connect(home)) for home in range(3)),
-                          Locks(self.connect(1)), Queue(self.addresses, **credentials), *self.jobs,
+                          Backlog(self.connect(0)), Locks(self.connect(1)),
+                          Queue(self.addresses, **credentials), *self.jobs,
                           Cache([*map(self.connect, range(3))], self.addresses, **credentials),
                           VolatileKeys([self.connect(home, "pages") for home in range(3)])]
         self.stopping = threading.Event()
@@ -345,6 +347,10 @@ class Run:
                 job.wait_for_sums(job.steps)
             for workload, home in itertools.product(self.workloads, range(3)):
                 workload.check_stored(self.connect(home))
+        with self.check("the backlog is on disk"):
+            for node in self.nodes.servers:
+                if spilled_bytes(node) < 0.9 * Backlog.LENGTH * Backlog.JOB_BYTES:
+                    raise Defect(f"node {node.number} has spilled {spilled_bytes(node)} bytes")
         self.check_processes()
         self.programs["stream worker"].kill()
         self.programs["archiver"].kill()

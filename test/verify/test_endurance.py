@@ -8,7 +8,8 @@ import pytest
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "clients/python"))
 
 from cluster import Cluster
-from endurance_clients import Cache, Connection, Keys, Locks, Queue, StreamJob, VolatileKeys
+from endurance_clients import (Backlog, Cache, Connection, Keys, Locks, Queue, StreamJob,
+                               VolatileKeys)
 from endurance_report import BEGIN, NODES, RESOURCES, Report
 from endurance_run import FAULTS, FIRST_FAULTS, check_restore, run_cli, schedule
 from redis_servers import SETTINGS
@@ -17,6 +18,10 @@ from verify_servers import Defect
 
 STEPS = 25
 PROGRAMS = (*NODES, "archiver", "stream worker")
+
+
+class ShortBacklog(Backlog):
+    LENGTH, PAGE = 6, 3
 
 
 @pytest.fixture
@@ -31,8 +36,8 @@ def workloads(node):
     connection, address = Connection([node], 0), f"127.0.0.1:{node.http}"
     keys, queue, cache = Keys("keys", connection), Queue(address), Cache([connection], address)
     keys.KEPT = queue.BACKLOG = cache.KEYS = 5
-    made = {each.name: each
-            for each in (keys, queue, cache, Locks(connection), StreamJob(connection))}
+    made = {each.name: each for each in (keys, queue, cache, ShortBacklog(connection),
+                                         Locks(connection), StreamJob(connection))}
     for workload in [*made.values()] * STEPS:
         workload.step()
     for total in (145, 45):
@@ -45,7 +50,7 @@ def workloads(node):
     {"keys": "DECR keys:count", "locks": "LOCK.BREAK lock", "cache": "SET cached:1 16",
      "queue": "QUEUE.PURGE mails", "stream job": "XADD sums * total 145"},
     {"keys": "SETRANGE keys:21 4000 damaged", "locks": "INCR fenced", "cache": "DEL cached:1"},
-    {"keys": "RPOP keys:list"}])
+    {"keys": "RPOP keys:list", "backlog": "LSET jobs 0 damaged"}])
 def test_the_next_step_and_the_final_check_both_find_a_planted_error(node, workloads, errors):
     connection = Connection([node], 0)
     for name, command in errors.items():

@@ -8,6 +8,8 @@ clients had to pause for too long. docs/reference/upgrades.md explains the proce
 """
 import argparse
 import contextlib
+import itertools
+import os
 import pathlib
 import random
 import signal
@@ -51,8 +53,10 @@ def build_previous_release(*targets):
         archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE,
                                  check=True).stdout
         subprocess.run(["tar", "-x"], input=archive, cwd=tree, check=True)
+    # Releases are built with Debian's compiler. A later one may not accept their sources.
+    environment = {**os.environ, "CXX": "/usr/bin/c++"}
     for target in targets:
-        subprocess.run(["./dev", "build", target], cwd=tree, check=True)
+        subprocess.run(["./dev", "build", target], cwd=tree, env=environment, check=True)
     return tree / "build/release/quorate"
 
 
@@ -83,15 +87,27 @@ def in_random_context(words):
         [once + [b"EVAL", b"return redis.call(unpack(ARGV))", b"0", *words]]))
 
 
+def transfer_leaderships(cluster, heir):
+    def look():
+        others = [row["id"] for row in heir.status(30)["groups"] if row.get("role") != "leader"]
+        with contextlib.closing(heir.client(30)) as client:
+            for group in others:
+                client.post("/cluster/transfer", {"group": group, "to": heir.number})
+        return f"node {heir.number} does not lead the groups {others}" if others else ""
+    cluster.wait(look)
+
+
 def compare_releases(binaries, rounds):
-    """Fails if the replicas differ after random commands, with or without a shortage of memory."""
+    """Fails if the replicas differ after random commands, with or without a shortage of memory.
+    The nodes lead in turn, and each gets the commands and transactions in one pipeline."""
     with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=ONE_GROUP) as cluster:
         nodes, replies = list(cluster.nodes.values()), []
         for node, binary in zip(nodes, binaries):
             node.binary = str(binary)
         cluster.start()
         with connect(nodes[0]) as client:
-            for limit in ("1gb", "1gb", "1") * rounds:
+            for turn, limit in itertools.product(range(rounds), ("1gb", "1gb", "1")):
+                transfer_leaderships(cluster, nodes[turn % len(nodes)])
                 client.config_set("maxmemory", limit)
                 for node in nodes:
                     replies += run_all(node.resp, [

@@ -69,15 +69,21 @@ class Fences:
     COUNT, TOKEN = 2_000, 5
     WRITES = ("SET", "order", "x"), ("QUEUE.PRODUCE", "orders", "x", "TTL", 1)
 
-    def __init__(self, node):
-        run_pipeline(node, [("FENCE", f"order:{number}", self.TOKEN, *write)
-                            for write in self.WRITES for number in range(self.COUNT)])
+    def __init__(self, node, database):
+        self.database = database
+        run_pipeline(node, [("SELECT", database),
+                            *(("FENCE", self._name(number), self.TOKEN, *write)
+                              for write in self.WRITES for number in range(self.COUNT))])
+
+    def _name(self, number):
+        return f"order:{self.database}:{number}"
 
     def check_stored(self, connection):
+        connection = connection.in_database(self.database)
         for number in range(0, self.COUNT, 100):
             for write in self.WRITES:
                 try:
-                    reply = connection.call("FENCE", f"order:{number}", self.TOKEN - 1, *write)
+                    reply = connection.call("FENCE", self._name(number), self.TOKEN - 1, *write)
                 except redis.ResponseError as error:
                     reply = str(error).split()[0]
                 expect(f"the reply to {write[0]} with an old token", reply, "PRECONDITION")
@@ -142,7 +148,8 @@ class AgedCluster:
         self.worker = self._start_jobs()
         first = self.nodes[0]
         self.tasks = Tasks(first)
-        self.objects = [Queues(first), SpilledMessages(first), Fences(first), self.tasks]
+        self.objects = [Queues(first), SpilledMessages(first), self.tasks,
+                        *(Fences(first, database) for database in (0, 1, 15))]
         self._check_old_files("backup.qb", "backup")
         # A backup takes snapshots, so the small writes must come after the archive's base backup.
         self._check_old_files("archive", "backup", "follow", "--once")
