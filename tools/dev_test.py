@@ -201,11 +201,11 @@ class Setup(Tree):
         self.assertEqual(self.read("calls").count("=300 libboost1.81-dev\n"), 1)
 
     def test_the_default_clang_counts_only_if_the_system_lacks_the_preferred_one(self):
-        self.write("missing", "clang-16\n")
+        self.write("missing", "clang-22\n")
         for _ in range(2):
             self.assertEqual(self.call("./dev", "setup", "tsan")[0], 0)
-            self.write("unknown", "clang-16\n")
-        self.assertRegex(self.read("calls"), r"^apt-get update -q\n.*=300 clang-16\n$")
+            self.write("unknown", "clang-22\n")
+        self.assertRegex(self.read("calls"), r"^apt-get update -q\n.*=300 clang-22\n$")
 
     def test_a_system_without_a_package_is_pointed_to_the_container(self):
         self.write("missing", self.BOOST + "cmake\n")

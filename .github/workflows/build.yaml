@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Each push is built and tested as `./dev test --all` does it. A tag such as v0.3.0 becomes a release, with what
+# Each push is built and tested as `./dev test --all` does it. A tag such as v0.4.0 becomes a release, with what
 # `./dev package` makes attached to it.
 name: build
 on:
@@ -13,7 +13,7 @@ jobs:
   test:
     runs-on: ubuntu-latest
     container:
-      image: debian:bookworm
+      image: gcc:16
       options: --privileged        # tests cut networks and fill disks of their own
     timeout-minutes: 120
     steps:
@@ -30,8 +30,16 @@ jobs:
             ~/.cache/quorate
           key: gate-${{ github.sha }}
           restore-keys: gate-
-      - name: micromamba, which fetches the versions of Redis that the tests compare with
-        uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: test/verify/checker/go.mod
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: tools
+          create-args: cmake=4.4 python=3.15 nodejs=26
+          init-shell: none
+      - name: prefer these tools to Debian's
+        run: echo "$MAMBA_ROOT_PREFIX/envs/tools/bin" >>"$GITHUB_PATH"
       - run: ./dev test --all
 
   package:

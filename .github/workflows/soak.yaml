@@ -13,7 +13,7 @@ jobs:
   soak:
     runs-on: ubuntu-latest
     container:
-      image: debian:bookworm
+      image: gcc:16
       options: --privileged --init # tests cut networks and fill disks of their own
     timeout-minutes: 330
     steps:
@@ -26,6 +26,16 @@ jobs:
         run: |
           sed -i 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources
           apt-get update
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: test/verify/checker/go.mod
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: tools
+          create-args: cmake=4.4 python=3.15 nodejs=26 openjdk=25
+          init-shell: none
+      - name: prefer these tools to Debian's
+        run: echo "$MAMBA_ROOT_PREFIX/envs/tools/bin" >>"$GITHUB_PATH"
       # Podman cannot keep its images on the overlay file system of this container.
       - run: TMPDIR="$RUNNER_TEMP" ./dev soak --minutes 300 --complete
       - uses: actions/upload-artifact@v4

@@ -14,7 +14,7 @@ from runner import Project, outcomes
 from workers import Fleet, nodes_of
 
 SUITES = pathlib.Path(__file__).resolve().parents[2] / "build/suites"
-ATTRS = "attrs-26.1.0"
+ATTRS = "attrs-26.2.0"
 # Fewer Hypothesis examples halve the run time. Its deadline would fail tests on a busy machine.
 PROFILE = """from hypothesis import settings
 settings.register_profile("quick", max_examples=5, deadline=None)

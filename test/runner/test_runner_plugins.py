@@ -16,9 +16,9 @@ from tool_fixtures import anywhere, node, project, remote  # noqa: F401  (fixtur
 
 pytestmark = pytest.mark.soak
 
-PACKAGES = ("pytest==9.2.0 pytest-xdist==3.9.0 Django==5.2.20 pytest-django==4.14.0 syrupy==7.0.4 "
+PACKAGES = ("pytest==9.2.0 pytest-xdist==3.9.0 Django==6.1.4 pytest-django==4.14.0 syrupy==7.0.4 "
             "pytest-asyncio==1.5.0 pytest-timeout==2.4.0 pytest-randomly==5.1.0 pytest-html==4.2.0 "
-            "pytest-cov==7.1.0 pytest-rerunfailures==16.7 hypothesis==6.177.3")
+            "pytest-cov==7.1.0 pytest-rerunfailures==16.7 hypothesis==6.179.0")
 MODEL = """
 import pytest
 from django.db import models

@@ -23,4 +23,4 @@ __all__ = ["Cache", "Client", "Error", "AlreadyExists", "Change", "Corrupted", "
            "NotFound", "PermissionDenied", "PreconditionFailed", "QuotaExceeded", "Rated",
            "ResourceExhausted", "TimedOut", "TooLarge", "TxnResult", "Unauthenticated",
            "Unavailable", "UnknownOutcome"]
-__version__ = "0.3.0"
+__version__ = "0.4.0"

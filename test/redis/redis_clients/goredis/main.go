@@ -69,7 +69,7 @@ func check(client redis.UniversalClient) {
 	for n := 0; n < 100; n++ {
 		expect("after it", client.Get(ctx, fmt.Sprint("go:", n)).Val(), n)
 	}
-	err = client.LPush(ctx, "l", 1).Err()
+	err = client.JSONGet(ctx, "l").Err()
 	expect("unknown command", strings.Contains(err.Error(), "unknown command"), true)
 	fmt.Println("ok")
 }

@@ -30,7 +30,7 @@ async function check(client) {
     error === null && value === (at % 2 ? String((at - 1) / 2) : "OK")));
   const done = await client.multi().incr("{io}n").incr("{io}n").exec();
   assert.deepEqual(done, [[null, 1], [null, 2]]);
-  await assert.rejects(client.call("LPUSH", "l", "1"), /unknown command/);
+  await assert.rejects(client.call("JSON.GET", "l"), /unknown command/);
   await Promise.all(Array.from({ length: 50 }, (_, n) => client.set(`io:${n}`, n)));
   const values = await Promise.all(Array.from({ length: 50 }, (_, n) => client.get(`io:${n}`)));
   assert.deepEqual(values, Array.from({ length: 50 }, (_, n) => String(n)));

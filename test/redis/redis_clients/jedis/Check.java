@@ -5,9 +5,9 @@ import java.util.List;
 import java.util.Set;
 import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.Jedis;
-import redis.clients.jedis.JedisCluster;
-import redis.clients.jedis.JedisPooled;
 import redis.clients.jedis.Pipeline;
+import redis.clients.jedis.RedisClient;
+import redis.clients.jedis.RedisClusterClient;
 import redis.clients.jedis.Response;
 import redis.clients.jedis.Transaction;
 import redis.clients.jedis.UnifiedJedis;
@@ -21,8 +21,9 @@ public class Check {
       nodes.add(new HostAndPort("127.0.0.1", Integer.parseInt(args[at])));
     }
     return kind.equals("plain")
-        ? new JedisPooled("127.0.0.1", Integer.parseInt(args[2]))
-        : new JedisCluster(nodes, 5000, 1);   // one attempt: a repeated INCR counts twice
+        ? RedisClient.create("127.0.0.1", Integer.parseInt(args[2]))
+        // One attempt, because a repeated INCR counts twice.
+        : RedisClusterClient.builder().nodes(nodes).maxAttempts(1).build();
   }
 
   static void expect(String what, Object got, Object wanted) {
@@ -46,8 +47,8 @@ public class Check {
       expect("value", client.get("java:" + n), n);
     }
     try {
-      client.lpush("l", "1");
-      throw new AssertionError("LPUSH was answered");
+      client.bfAdd("l", "1");
+      throw new AssertionError("BF.ADD was answered");
     } catch (JedisDataException error) {
       expect("unknown command", error.getMessage().contains("unknown command"), true);
     }
