@@ -72,7 +72,7 @@ PROGRAMS = {
     "bin/ctest": 'echo "ctest $*" >>"$TREE/calls"',
     "bin/npm": "mkdir -p node_modules",
     "bin/chromium": "",
-    "bin/node": "echo 20",
+    "bin/node": "echo 26",
     "bin/compiler": COMPILER,
     "bin/program": PROGRAM,
     "build/venv/bin/pytest": PROGRAM,

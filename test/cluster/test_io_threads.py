@@ -100,7 +100,9 @@ def test_a_slow_reader_blocks_nobody_and_gets_all_responses_after_a_half_close(n
         assert slow.input.peek(1)
         for other in (second, third):
             other.expect(b"STRLEN large\r\n", b":1000000\r\n")
-        assert slow.input.read() == bulk(value) * 12
+        assert slow.input.read(12 * len(bulk(value))) == bulk(value) * 12
+        with contextlib.suppress(BrokenPipeError):  # OpenSSL answers the end with an alert
+            assert slow.input.read() == b""
 
 
 def test_a_blocking_pop_is_put_back_only_if_it_was_not_delivered(node):

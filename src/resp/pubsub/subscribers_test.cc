@@ -131,22 +131,21 @@ TEST(subscribers, the_subscriptions_of_one_connection_are_limited) {
   EXPECT_EQ(harness.ask("SUBSCRIBE more", "b").find("-TOOLARGE"), std::string::npos);
 }
 
-TEST(subscribers, only_writes_wait_until_an_earlier_subscription_is_proposed) {
-  for (const std::string_view write : {"PUBLISH second hello", "KV.PUT second hello"}) {
+TEST(subscribers, reads_and_writes_wait_for_an_earlier_subscription) {
+  for (const std::string_view command : {"PUBLISH second hello", "KV.PUT second a", "GET second"}) {
     Harness harness;
     harness.groups.holds = true;
     harness.ask("SUBSCRIBE first");
     harness.run();
     harness.ask("SUBSCRIBE second", "b");
     const size_t proposals = harness.groups.proposals;
-    harness.ask(write, "c");
-    EXPECT_EQ(harness.ask("GET second", "d"), "$-1\r\n");
-    EXPECT_EQ(harness.groups.proposals, proposals) << write;
+    EXPECT_EQ(harness.ask(command, "c"), "") << command;
+    EXPECT_EQ(harness.groups.proposals, proposals) << command;
     harness.groups.holds = false;
     harness.groups.release(harness.groups.held());
     harness.run();
     const std::string reply = harness.peer("c").receive();
-    EXPECT_TRUE(write.starts_with("PUBLISH") ? reply == ":1\r\n" : !reply.empty()) << reply;
+    EXPECT_TRUE(command.starts_with("PUBLISH") ? reply == ":1\r\n" : !reply.empty()) << reply;
   }
 }
 
