@@ -34,7 +34,12 @@ VALKEY_ROWS = {"set": "SET, 50 clients", "get": "GET, 50 clients",
                "get_spread": "GET, 51 clients spread over all nodes",
                "set_pipelined": "SET in pipelines of 16",
                "lpush_pipelined": "LPUSH in pipelines of 16",
-               "zadd_pipelined": "ZADD in pipelines of 16", "eval": "a rate limiter in Lua"}
+               "zadd_pipelined": "ZADD in pipelines of 16", "eval": "a rate limiter in Lua",
+               "set_one_client": "SET, one client",
+               "set_everysec": "SET, 50 clients, Valkey syncing once a second"}
+# The README always shows these rows. Of those with 50 clients and equal syncs, it adds the best and
+# the worst.
+COMMON_ROWS, OTHER_SETUPS = ("set", "get"), ("set_one_client", "set_everysec")
 MEMORY_ROWS = ["string of 200 B", "list of 10 numbers", "sorted set of 10",
                "member of a huge sorted set", "waiting job of Sidekiq", "waiting job of BullMQ"]
 STREAMS = "SQL over Kafka (Nexmark q5), events per CPU second", "Apache Flink {flink}"
@@ -203,15 +208,18 @@ def draw_plot(results):
 
 
 def summary_of(results):
-    """Returns the README's short table: two common loads, and the best and the worst ratio."""
+    """Returns the README's short table."""
     rows = results["valkey"]["rows"]
-    ranked = sorted(rows, key=lambda row: statistics.median(ratios(row)))
-    notes = {ranked[-1]["what"]: f" (the best of {len(rows)} loads)",
-             ranked[0]["what"]: f" (the worst of {len(rows)} loads)"}
+    common, others = ([VALKEY_ROWS[name] for name in names]
+                      for names in (COMMON_ROWS, OTHER_SETUPS))
+    ranked = sorted((row for row in rows if row["what"] not in others),
+                    key=lambda row: statistics.median(ratios(row)))
+    notes = {ranked[-1]["what"]: f" (the best of {len(ranked)} loads)",
+             ranked[0]["what"]: f" (the worst of {len(ranked)} loads)"}
     lines = ["", "| Load from `valkey-benchmark` | Quorate, requests per second | "
              "Relative to Valkey |", "|---|--:|--:|"]
     for row in rows:
-        if row["what"] in (VALKEY_ROWS["set"], VALKEY_ROWS["get"], *notes):
+        if row["what"] in (*common, *notes, *others):
             what = re.sub(r"^[A-Z]+\b", r"`\g<0>`", row["what"]) + notes.get(row["what"], "")
             rate = median(run["per_second"] for run in row["runs"])
             lines.append(f"| {what} | {rate} | {median(ratios(row))}× |")

@@ -2,9 +2,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """./dev bench valkey: compares three nodes with Valkey, under Valkey's own load generator.
 
-All servers sync every write to disk. On separate machines the leader limits the rate, so the table
-compares the processor time of that process with that of one Valkey. The servers take turns, and
-the result is the median of the ratios of these pairs, because the speed of a machine drifts.
+All servers sync every write to disk, except that Valkey syncs once a second in the row
+set_everysec. On separate machines the leader limits the rate, so the table compares the processor
+time of that process with that of one Valkey. The servers take turns, and the result is the median
+of the ratios of these pairs, because the speed of a machine drifts.
 """
 import argparse
 import collections
@@ -33,8 +34,9 @@ EVAL = ["EVAL", RATE_LIMITER, "1", "limit:__rand_int__"]
 KEYS = 100_000
 # `target` is the highest acceptable ratio for the optimized build. With I/O threads, only the time
 # of the main thread counts. The clients of a `spread` row are divided among the three nodes.
-Row = collections.namedtuple("Row", "pipeline requests command target io_threads tls spread",
-                             defaults=(0, False, False))
+Row = collections.namedtuple(
+    "Row", "pipeline requests command target io_threads tls spread clients appendfsync",
+    defaults=("-", 0, False, False, 50, "always"))
 ROWS = {
     "set": Row(1, 40_000, SET, 1.35),
     "set_pipelined": Row(16, 240_000, SET, 0.9),
@@ -50,6 +52,8 @@ ROWS = {
     "eval_pipelined": Row(16, 48_000, EVAL, 1.2),
     "set_spread": Row(1, 39_000, SET, 1.35, spread=True),
     "get_spread": Row(1, 60_000, GET, 1.05, spread=True),
+    "set_one_client": Row(1, 4_000, SET, clients=1),
+    "set_everysec": Row(1, 120_000, SET, appendfsync="everysec"),
     "set_threads": Row(1, 40_000, SET, 1.1, io_threads=1),
     "get_threads": Row(1, 60_000, GET, 0.7, io_threads=1),
     "get_tls_threads": Row(1, 30_000, GET, 0.4, io_threads=1, tls=True),
@@ -89,10 +93,11 @@ def quorate(directory, io_threads=0, tls=False, prepare_node=lambda node: None):
 
 
 @contextlib.contextmanager
-def valkey(directory, replicas, tls=False):
+def valkey(directory, replicas, tls=False, appendfsync="always"):
     with contextlib.ExitStack() as stack:
         def start(*lines):
-            server = RedisProcess(directory, [*DURABLE, *lines], program="valkey-server")
+            server = RedisProcess(directory, [*DURABLE, f"appendfsync {appendfsync}", *lines],
+                                  program="valkey-server")
             stack.callback(server.kill)
             return server
         primary = start()
@@ -110,9 +115,9 @@ def valkey(directory, replicas, tls=False):
 def benchmark(server, row, *options):
     """Returns the rate of requests. valkey-benchmark fails on any error."""
     output = subprocess.check_output(
-        ["valkey-benchmark", "--csv", "-p", str(server.resp), "-c", "50", "-P", str(row.pipeline),
-         "-n", str(row.requests), "-r", str(KEYS), "-d", "64", *["--tls", "--insecure"] * row.tls,
-         *options, "--", *row.command], text=True, timeout=300)
+        ["valkey-benchmark", "--csv", "-p", str(server.resp), "-c", str(row.clients),
+         "-P", str(row.pipeline), "-n", str(row.requests), "-r", str(KEYS), "-d", "64",
+         *["--tls", "--insecure"] * row.tls, *options, "--", *row.command], text=True, timeout=300)
     return round(float(list(csv.reader(output.splitlines()))[-1][-7]))
 
 
@@ -137,7 +142,7 @@ def run_row(server, row):
 def measure(directory, row, options):
     """Returns the results of each run, by server. Each row gets new servers."""
     with quorate(directory, row.io_threads, row.tls) as ours, \
-            valkey(directory, options.replicas, row.tls) as theirs:
+            valkey(directory, options.replicas, row.tls, row.appendfsync) as theirs:
         for server in ours, theirs:  # the reads need data
             benchmark(server, row._replace(pipeline=16, requests=KEYS, command=SET), "--sequential")
             benchmark(server, ROWS["lpush_pipelined"]._replace(requests=800, tls=row.tls))
@@ -153,7 +158,7 @@ def print_row(name, row, runs):
     counted = "main_thread_us" if row.io_threads else "cpu_us"
     ratios = [ours[counted] / theirs["cpu_us"] for ours, theirs in zip(*runs.values())]
     print(f"{name:20}{median('quorate', 'cpu_us'):9.2f}{median('quorate', 'main_thread_us'):13.2f}"
-          f"{median('valkey', 'cpu_us'):8.2f}{statistics.median(ratios):7.2f}{row.target:8}"
+          f"{median('valkey', 'cpu_us'):8.2f}{statistics.median(ratios):7.2f}{row.target:>8}"
           f"  {min(ratios):.2f} to {max(ratios):.2f}", flush=True)
 
 
