@@ -326,7 +326,7 @@ def test_the_task_of_a_paused_worker_does_not_count_twice(cluster, directory):
         result, = run.results()
         assert (result.worker, result.tries) == ("second", 2)
         assert calls.read_text().split() == ["7", "7"]
-    assert "1 late results were not counted" in run_cli(cluster, "runs", "audit", "slept").stdout
+    assert "1 late result not counted" in run_cli(cluster, "runs", "audit", "slept").stdout
 
 
 def test_a_cluster_that_is_killed_whole_keeps_its_runs(cluster):

@@ -447,7 +447,7 @@ ExitCode run_audit(CommandContext& context) {
     context.print(std::to_string(last_page.submitted) + " submitted, " +
                   std::to_string(audit_entries - without_verdict) + " counted once, " +
                   std::to_string(without_verdict) + " without a verdict; " +
-                  std::to_string(superseded) + " late results were not counted\n" + verdict);
+                  pluralize(superseded, "late result") + " not counted\n" + verdict);
   }
   return is_consistent ? ExitCode::kDone : ExitCode::kRefused;
 }

@@ -443,8 +443,8 @@ std::vector<std::string> Dataflow::final_warnings() const {
                        " failed and returned NULL");
   }
   for (const auto& [name, dispatcher] : dispatchers_) {
-    if (dispatcher.skipped_lines() > 0) {
-      warnings.push_back(std::to_string(dispatcher.skipped_lines()) + " lines of " + name +
+    if (const auto lines = dispatcher.skipped_lines(); lines > 0) {
+      warnings.push_back(std::to_string(lines) + (lines == 1 ? " line of " : " lines of ") + name +
                          " could not be read");
     }
     // Warn about columns that appeared in no input line: their names are probably misspelled. A

@@ -126,7 +126,7 @@ TEST_F(Jobs, a_line_with_invalid_utf8_is_skipped) {
   ASSERT_TRUE(status.ok()) << status.message();
   EXPECT_EQ(read("loud"),
             (std::vector<std::string>{"{\"name\":\"EẞÜRG\"}", "{\"name\":\"NIALP\"}"}));
-  EXPECT_EQ(notes_, std::vector<std::string>{"1 lines of names could not be read"});
+  EXPECT_EQ(notes_, std::vector<std::string>{"1 line of names could not be read"});
 }
 
 TEST_F(Jobs, a_column_that_is_missing_from_every_line_is_reported) {
