@@ -128,7 +128,7 @@ def main():
     if arguments.publish:
         plot(comparisons, ROOT / "docs/images/age.svg")
         replace_section(ROOT / "docs/reports/verify.md", BEGIN,
-                        report_text(comparisons, commands, "images/age.svg"))
+                        report_text(comparisons, commands, "../images/age.svg"))
     return int(any(each.fails for each in comparisons))
 
 

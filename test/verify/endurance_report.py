@@ -91,7 +91,7 @@ class Report:
 
     def publish(self, docs):
         self.plot(docs / "images/endurance.svg")
-        replace_section(docs / "reports/verify.md", BEGIN, self.text("images/endurance.svg"))
+        replace_section(docs / "reports/verify.md", BEGIN, self.text("../images/endurance.svg"))
 
     def text(self, image):
         plan = self.plan

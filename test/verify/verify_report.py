@@ -118,7 +118,7 @@ class Report:
 
     def publish(self, docs):
         self.plot(docs / "images/verify.svg")
-        replace_section(docs / "reports/verify.md", BEGIN, self.text("images/verify.svg"))
+        replace_section(docs / "reports/verify.md", BEGIN, self.text("../images/verify.svg"))
 
     def text(self, image):
         return "\n".join([self.verdict() + "\n", self._conditions(), self._overview(),
