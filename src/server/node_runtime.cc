@@ -485,6 +485,7 @@ Status NodeRuntime::open_access() {
         AuditLog::open(clock_, config_.data, config_.node, config_.audit_log_max);
     RETURN_IF_ERROR(audit);
     audit_ = std::move(*audit);
+    audit_thread_ = std::make_unique<os::BackgroundThread>(*loop_);
     authenticator_ = std::make_unique<NodeAuthenticator>(
         NodeAuthenticator::Dependencies{node_->clock(), *node_, *placement_, *password_hasher_,
                                         *audit_},
@@ -504,12 +505,18 @@ Status NodeRuntime::open_access() {
 }
 
 void NodeRuntime::sync_audit() {
-  audit_->sync();
+  audit_->log_counts();
+  if (!std::exchange(is_syncing_audit_, true)) {
+    audit_thread_->run(audit_->begin_sync(), [this](const Status& status) {
+      is_syncing_audit_ = false;
+      audit_->end_sync(status);
+      if (audit_->failed()) {
+        log_.error("audit", {{"problem", "the audit log cannot be written"}});
+      }
+    });
+  }
   set_gauge(metrics_, "quorate_audit_log_bytes", "Size of the files of the audit log.",
             audit_->bytes());
-  if (audit_->failed()) {
-    log_.error("audit", {{"problem", "the audit log cannot be written"}});
-  }
   loop_->start(clock_.now() + kAuditSyncInterval, [this] { sync_audit(); });
 }
 

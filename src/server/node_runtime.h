@@ -28,6 +28,7 @@
 #include "node/storage/spill_files.h"
 #include "os/clock.h"
 #include "os/disk.h"
+#include "os/file.h"
 #include "os/loop.h"
 #include "os/net.h"
 #include "os/process.h"
@@ -202,6 +203,9 @@ class NodeRuntime {
   std::unique_ptr<PasswordHashWorker> password_hasher_;
   // Null if access control is off; `authenticator_` is then null too.
   std::unique_ptr<AuditLog> audit_;
+  // This is not the disk's own thread, on which a sync would wait for whole snapshots.
+  std::unique_ptr<os::BackgroundThread> audit_thread_;
+  bool is_syncing_audit_ = false;
   std::unique_ptr<NodeAuthenticator> authenticator_;
   std::unique_ptr<PrincipalAdmin> principal_admin_;
   std::unique_ptr<kv::Api> kv_;

@@ -582,12 +582,19 @@ class DiskHangs(Fault):
         return cluster
 
     def begin_fault(self):
-        self.machines[self.faulty_node].make_syncs_take(3_600)
-        client = self.redis(self.peer)
+        if "engine=uring" not in self.faulty_node.log_text():
+            pytest.skip("unsupported here: without io_uring, a node hangs with its disk")
+        machine, client = self.machines[self.faulty_node], self.redis(self.peer)
+        # A node waits for the syncs of a very fast disk in its event loop, and would hang with
+        # them, which the guarantees name as an exception. It stops doing so after a slow sync.
+        machine.make_syncs_take(0.05)
+        for number in range(10):
+            client.set("ballast", number)
+            time.sleep(0.02)
+        machine.make_syncs_take(3_600)
         for number in range(400):  # more entries than the leader sends without an acknowledgement
             client.set("ballast", number)
-        if self.faulty_node.status(10) is None:
-            pytest.skip("unsupported here: without io_uring, a node hangs with its disk")
+        assert self.faulty_node.status(10), "the node hangs with its disk"
 
     def end_fault(self):
         wait_until(lambda: "has not completed a write" in self.faulty_node.status(30)["ready_why"])

@@ -180,7 +180,10 @@ AuditLog::AuditLog(const env::Clock& clock, const std::string& directory, uint32
                {directory, kAuditChanges, node, bytes_max - bytes_max / kDenialShareDivisor}),
       denials_(clock, {directory, kAuditDenials, node, bytes_max / kDenialShareDivisor}) {}
 
-AuditLog::~AuditLog() { sync(); }
+AuditLog::~AuditLog() {
+  log_counts();
+  end_sync(begin_sync()());
+}
 
 Result<std::unique_ptr<AuditLog>> AuditLog::open(const env::Clock& clock,
                                                  const std::string& directory, uint32_t node,
@@ -240,15 +243,28 @@ bool AuditLog::take_request_token(std::string_view caller, int64_t second) {
   return true;
 }
 
-void AuditLog::sync() {
+void AuditLog::log_counts() {
   for (const auto& [fields, count] : std::exchange(repeats_, {})) {
     if (count > 0) {
       changes_.append(
           {fields[0], fields[1], fields[2], fields[3] + ", " + std::to_string(count) + " more"});
     }
   }
-  changes_.sync();
-  denials_.sync();
+  changes_.log_dropped();
+  denials_.log_dropped();
+}
+
+AuditSyncJob AuditLog::begin_sync() {
+  return [changes = changes_.begin_sync(), denials = denials_.begin_sync()]() mutable {
+    (void)denials();  // a request is denied whether or not that can be logged
+    return changes();
+  };
+}
+
+void AuditLog::end_sync(const Status& status) {
+  if (!status.ok()) {
+    changes_.set_failed();
+  }
 }
 
 // ---- one chain of files -------------------------------------------------------------------------
@@ -379,21 +395,36 @@ void AuditChain::sync_directory() {
   ::close(directory);
 }
 
-void AuditChain::sync() {
+void AuditChain::log_dropped() {
   if (dropped_ > 0) {
     const uint64_t count = std::exchange(dropped_, 0);
     const std::string action = std::to_string(count) + " more events were not logged";
     append({.caller = "", .peer = "", .action = action, .outcome = "flood"});
     dropped_ = failed_ ? count : 0;
   }
-  make_durable();
 }
 
-void AuditChain::make_durable() {
-  if (unsynced_) {
-    failed_ = ::fdatasync(file_) != 0 || failed_;
-    unsynced_ = false;
+AuditSyncJob AuditChain::begin_sync() {
+  if (!std::exchange(unsynced_, false)) {
+    return [] { return Status::success(); };
   }
+  // The job gets its own descriptor, because a rotation may close ours meanwhile.
+  const int file = ::fcntl(file_, F_DUPFD_CLOEXEC, 0);
+  if (file < 0) {
+    make_durable();
+    return [] { return Status::success(); };
+  }
+  return [file, path = path_of("")] {
+    Status status = ::fdatasync(file) == 0 ? Status::success() : file_error(path);
+    ::close(file);
+    return status;
+  };
+}
+
+// This syncs even if no line is new, because a job from begin_sync() may not have run yet.
+void AuditChain::make_durable() {
+  failed_ = ::fdatasync(file_) != 0 || failed_;
+  unsynced_ = false;
 }
 
 // ---- verification -------------------------------------------------------------------------------

@@ -9,9 +9,9 @@
 // detected too. The log alone cannot show that its newest lines were cut off: store the last chain
 // value elsewhere (GET /access/audit).
 //
-// A line is in the file when record() returns, and durable after the next sync(), at most a second
-// later. Denials are rate-limited, and the excess is only counted. Likewise, identical events
-// between two calls of sync() are logged once and then only counted.
+// A line is in the file when record() returns, and durable after the next sync, which the node
+// begins once a second. Denials are rate-limited, and the excess is only counted. Likewise,
+// identical events between two calls of log_counts() are logged once and then only counted.
 #pragma once
 
 #include <array>
@@ -22,6 +22,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/function.h"
 #include "base/status.h"
 #include "env/clock.h"
 
@@ -42,6 +43,9 @@ struct AuditEvent {
 inline constexpr std::string_view kAuditChanges = "audit";
 inline constexpr std::string_view kAuditDenials = "audit_rejected";
 
+// Syncs the lines that had been written when the job was created. It may run on any thread.
+using AuditSyncJob = UniqueFunction<Status()>;
+
 // One sequence of lines. They are appended to <name>.log, which is renamed to <name>-<number of its
 // last line>.log when it is full. The oldest files are removed to stay within `bytes_max`.
 class AuditChain {
@@ -59,9 +63,11 @@ class AuditChain {
 
   [[nodiscard]] Status open();
   void append(const AuditEvent& event);
-  // Counts an event that gets no line. sync() logs the count.
+  // Counts an event that gets no line. log_dropped() logs the count.
   void count_dropped() { ++dropped_; }
-  void sync();
+  void log_dropped();
+  [[nodiscard]] AuditSyncJob begin_sync();
+  void set_failed() { failed_ = true; }
 
   [[nodiscard]] uint64_t lines() const { return next_line_ - 1; }
   [[nodiscard]] const std::string& chain_hash() const { return chain_hash_; }
@@ -109,9 +115,13 @@ class AuditLog {
   AuditLog& operator=(const AuditLog&) = delete;
 
   void record(const AuditEvent& event);
-  // Syncs all lines to the disk. Must be called regularly. It first adds lines that say how many
-  // events were only counted, because they were repeats or exceeded the rate limit.
-  void sync();
+  // Adds lines that say how many events were only counted, because they were repeats or exceeded
+  // the rate limit. Must be called regularly.
+  void log_counts();
+  // A sync waits for the disk, so the caller runs the job outside the event loop, and then passes
+  // its result to end_sync(). The job must run exactly once.
+  [[nodiscard]] AuditSyncJob begin_sync();
+  void end_sync(const Status& status);
 
   // These three describe the chain of changes.
   [[nodiscard]] uint64_t lines() const { return changes_.lines(); }
@@ -134,8 +144,8 @@ class AuditLog {
   // The state of the per-caller rate limit (see kRequestBurstMax): the time, in seconds, at which
   // each caller's token bucket will be full again.
   std::map<std::string, int64_t> bucket_full_at_;
-  // Counts how often each event has repeated since the last sync(). The key is the event's caller,
-  // peer, action and outcome.
+  // Counts how often each event has repeated since the last log_counts(). The key is the event's
+  // caller, peer, action and outcome.
   std::map<std::array<std::string, 4>, uint64_t> repeats_;
 };
 

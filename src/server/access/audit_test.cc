@@ -204,7 +204,7 @@ TEST_F(AuditTest, a_flood_of_refused_requests_does_not_keep_an_action_out_of_the
     audit->record({"", "", "GET /v1/kv/x", "401", true});
   }
   audit->record({"ada", "", "POST /access/tokens", "200"});
-  audit->sync();
+  audit->log_counts();
   const auto denial_lines = [this] { return std::ranges::count(all_text(kAuditDenials), '\n'); };
   EXPECT_EQ(denial_lines(), AuditLog::kDenialBurstMax + 1);
   EXPECT_NE(text().find("POST /access/tokens"), std::string::npos);
@@ -223,7 +223,7 @@ TEST_F(AuditTest, repeated_actions_of_one_user_are_logged_as_a_count) {
   }
   audit->record({"bob", "127.0.0.1:8", "resp flushdb default", "requested"});
   EXPECT_EQ(audit->lines(), 2u);
-  audit->sync();
+  audit->log_counts();
   EXPECT_EQ(audit->lines(), 3u);
   EXPECT_NE(text().find("requested, 999 more"), std::string::npos);
 }
@@ -248,7 +248,7 @@ TEST_F(AuditTest, events_over_the_rate_limit_are_counted_and_not_written) {
   for (int i = 0; i < 5'000; ++i) {
     audit->record({"", "127.0.0.1:9", "GET /", "401", true});
   }
-  audit->sync();
+  audit->log_counts();
   const std::string denials = all_text(kAuditDenials);
   EXPECT_LT(verify_audit(denials)->last_line_number(), 1'000u);
   EXPECT_NE(denials.find("more events were not logged"), std::string::npos);
