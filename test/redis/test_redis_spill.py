@@ -40,15 +40,18 @@ def push(client, mebibytes):
 
 
 def push_until_refused(node):
+    def measurement():
+        memory = client.info("memory")
+        return memory["used_memory"], memory["spilled_bytes"]
     client = connect(node)
     for first in range(0, 20 * LIMIT // JOB_BYTES, BATCH):
+        before = measurement()
         try:
             client.rpush("jobs", *map(job, range(first, first + BATCH)))
         except redis.OutOfMemoryError:
             return first
         # A fast producer would overshoot these small limits between two measurements.
-        wait_until(lambda: (memory := client.info("memory"))["used_memory"]
-                   + memory["spilled_bytes"] > (first - 4 * BATCH) * JOB_BYTES)
+        wait_until(lambda: measurement() != before)
     raise AssertionError("no push was refused")
 
 
