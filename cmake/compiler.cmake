@@ -95,8 +95,14 @@ if(QUORATE_CCACHE AND NOT CMAKE_CXX_COMPILER_LAUNCHER)
   # DEPEND uses the compiler's list of includes, so ccache need not run the preprocessor.
   # Precompiled headers require pch_defines and time_macros. The include_file_* options allow
   # caching with freshly generated files. BASEDIR makes paths relative, so clones share the cache.
+  # ccache guesses the type of a compiler from its name. If it fails, as with a wrapper script, it
+  # compares the times of the files in a precompiled header, and a new clone gets no hits.
+  set(type auto)
+  if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
+    set(type gcc)
+  endif()
   set(CMAKE_CXX_COMPILER_LAUNCHER
-      env CCACHE_DEPEND=1
+      env CCACHE_DEPEND=1 CCACHE_COMPILERTYPE=${type}
       CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime
       CCACHE_BASEDIR=${CMAKE_SOURCE_DIR} CCACHE_NOHASHDIR=1
       ${QUORATE_CCACHE})
