@@ -71,6 +71,7 @@ def run_cli(*words, environment=None, binary=BINARY):
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     if done.returncode != 0:
         raise Defect(f"quorate {' '.join(map(str, words))}: {done.stdout}")
+    return done.stdout
 
 
 def check_restore(archive, workloads, directory):

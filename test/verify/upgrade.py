@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Moves three nodes from the previous release to this build and back, many times, under load and
-with kills. At the end it upgrades them, finalizes the upgrade, and uses the new commands. Before
-that, a cluster of both releases executes random Redis commands.
+with kills. While the releases are mixed, the nodes lead in turn and execute random Redis commands.
+At the end it upgrades them, finalizes the upgrade, and uses the new commands.
 
 The exit code is 1 if an acknowledged write is lost, if replicas have unequal digests, or if the
 clients had to pause for too long. docs/reference/upgrades.md explains the procedure.
@@ -26,6 +26,7 @@ sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis", "cl
 
 import redis
 from cluster import BINARY, STOP_WITHIN, Cluster
+from endurance_run import run_cli
 from locking import nodes_of, quorate
 from redis_random import ONE_GROUP, parsed, random_commands, run_all
 from upgrade_aged import AGED_SETTINGS, AgedCluster
@@ -38,6 +39,7 @@ SETTINGS = {"storage.snapshot_log_bytes": "1MiB", "storage.segment_bytes": "1MiB
 # An election would lose unsaved values.
 STEADY = {"consensus.election_timeout_min": "2s", "consensus.election_timeout_max": "3s"}
 SCRIPT = "redis.call('zadd', KEYS[1], ARGV[1], ARGV[1]); return redis.call('incr', KEYS[2])"
+RANDOM_KEYSPACE = "random"  # keeps the random commands away from the keys that have a ledger
 FINALIZE = "quorate cluster upgrade finalize"
 # The Redis commands that this build's format level adds. Each has the commands that prepare its key
 # `k`, and its reply: {"DELEX k IFEQ v": ("SET k v", 1)}.
@@ -87,6 +89,22 @@ def in_random_context(words):
         [once + [b"EVAL", b"return redis.call(unpack(ARGV))", b"0", *words]]))
 
 
+def run_random_commands(node, keyspace="default"):
+    """Sends the commands and transactions in one pipeline, and returns the replies."""
+    selected, *replies = run_all(node.resp, [
+        [b"KV.USE", keyspace.encode()],
+        *(command for words in random_commands(random, 300)
+          for command in in_random_context(words))])
+    assert selected == b"+OK\r\n", selected
+    return replies
+
+
+def errors_among(replies):
+    errors = [reply for reply in replies if reply.startswith(b"-")]
+    assert len(errors) < len(replies) / 2, f"most commands have failed: {errors[:3]}"
+    return errors
+
+
 def transfer_leaderships(cluster, heir):
     def look():
         others = [row["id"] for row in heir.status(30)["groups"] if row.get("role") != "leader"]
@@ -98,8 +116,8 @@ def transfer_leaderships(cluster, heir):
 
 
 def compare_releases(binaries, rounds):
-    """Fails if the replicas differ after random commands, with or without a shortage of memory.
-    The nodes lead in turn, and each gets the commands and transactions in one pipeline."""
+    """Fails if the replicas of a new cluster differ after random commands, with or without a
+    shortage of memory. The nodes lead in turn."""
     with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=ONE_GROUP) as cluster:
         nodes, replies = list(cluster.nodes.values()), []
         for node, binary in zip(nodes, binaries):
@@ -110,13 +128,11 @@ def compare_releases(binaries, rounds):
                 transfer_leaderships(cluster, nodes[turn % len(nodes)])
                 client.config_set("maxmemory", limit)
                 for node in nodes:
-                    replies += run_all(node.resp, [
-                        command for words in random_commands(random, 300)
-                        for command in in_random_context(words)])
+                    replies += run_random_commands(node)
                 cluster.wait_healthy()
                 assert not any(map(count_unequal, nodes)), "the replicas have unequal digests"
-        errors = [reply for reply in replies if reply.startswith(b"-")]
-        assert len(errors) < len(replies) / 2 and any(b"OOM" in error for error in errors)
+        errors = errors_among(replies)
+        assert any(b"OOM" in error for error in errors)
         print(f"both releases agree on {len(replies)} commands, of which {len(errors)} failed")
 
 
@@ -198,11 +214,13 @@ class Upgrades:
     def __init__(self, cluster, old, new):
         self.cluster, self.old, self.new = cluster, str(old), str(new)
         self.nodes = list(cluster.nodes.values())
-        self.unequal = self.kills = self.lost = 0
+        self.unequal = self.kills = self.lost = self.random_commands = 0
         self.waiting_at = lambda _: contextlib.nullcontext()
         for node in self.nodes:
             node.binary = self.old
         cluster.start()
+        run_cli("keyspace", "create", RANDOM_KEYSPACE, "--node", f"127.0.0.1:{self.nodes[0].http}",
+                binary=self.old)
         self.writers = [Writer(number, self.nodes) for number in range(WRITERS)]
 
     def wait_until_all_may_stop(self):
@@ -227,9 +245,20 @@ class Upgrades:
         for node in random.sample(self.nodes, len(self.nodes)):
             self.restart(node, binary, kills=random.random() < 0.5)
             self.check_new_commands_are_refused()
+            if any(other.binary != binary for other in self.nodes):
+                self.lead_in_turn()
             if random.random() < 0.3:
                 victim = random.choice(self.nodes)
                 self.restart(victim, victim.binary, kills=True)
+
+    def lead_in_turn(self):
+        """Under each leader, clients wait at all nodes, and all nodes get random commands."""
+        for leader in self.nodes:
+            with self.waiting_at(self.nodes):
+                transfer_leaderships(self.cluster, leader)
+                for node in self.nodes:
+                    replies = run_random_commands(node, RANDOM_KEYSPACE)
+                    self.random_commands += len(replies) - len(errors_among(replies))
 
     def finalize(self):
         return subprocess.run([self.new, *FINALIZE.split()[1:], "--node",
@@ -306,8 +335,8 @@ class Upgrades:
 
     def summary(self):
         return (f"{sum(len(writer.acknowledged) for writer in self.writers)} rounds of writes, "
-                f"{self.kills} kills, {self.unequal} unequal digests, "
-                f"longest pause {self.longest_pause():.2f} s")
+                f"{self.random_commands} random commands, {self.kills} kills, "
+                f"{self.unequal} unequal digests, longest pause {self.longest_pause():.2f} s")
 
 
 def main():

@@ -5,6 +5,8 @@ Releases have differed in how they store or expire each of these objects. During
 workloads of the endurance run use the cluster, and compare every response with their ledgers.
 """
 import concurrent.futures
+import contextlib
+import itertools
 import os
 import random
 import socket
@@ -13,8 +15,9 @@ import threading
 
 import redis
 
-from endurance_clients import (Cache, Connection, KeyedStreamJob, Keys, Locks, Queue, StreamJob,
-                               VolatileKeys, expect)
+from cluster import BINARY
+from endurance_clients import (STALLED_AFTER, Cache, Connection, KeyedStreamJob, Keys, Locks, Queue,
+                               StreamJob, VolatileKeys, Workload, expect)
 from endurance_run import STEP_SECONDS, Daemon, check_restore, run_cli
 from upgrade_waiters import Waiters
 from verify_clients import fields_of
@@ -66,7 +69,9 @@ class SpilledMessages:
 
 
 class Fences:
+    """In databases 1 to 15, level 4 has kept the fences of HTTP and of Redis commands apart."""
     COUNT, TOKEN = 2_000, 5
+    SAMPLES = range(0, COUNT, 100)
     WRITES = ("SET", "order", "x"), ("QUEUE.PRODUCE", "orders", "x", "TTL", 1)
 
     def __init__(self, node, database):
@@ -74,19 +79,37 @@ class Fences:
         run_pipeline(node, [("SELECT", database),
                             *(("FENCE", self._name(number), self.TOKEN, *write)
                               for write in self.WRITES for number in range(self.COUNT))])
-
-    def _name(self, number):
-        return f"order:{self.database}:{number}"
+        for number in self.SAMPLES:
+            expect("the status of a put", self._put(node, f"http{number}", self.TOKEN), 200)
 
     def check_stored(self, connection):
         connection = connection.in_database(self.database)
-        for number in range(0, self.COUNT, 100):
-            for write in self.WRITES:
-                try:
-                    reply = connection.call("FENCE", self._name(number), self.TOKEN - 1, *write)
-                except redis.ResponseError as error:
-                    reply = str(error).split()[0]
-                expect(f"the reply to {write[0]} with an old token", reply, "PRECONDITION")
+        for number, write in itertools.product(self.SAMPLES, self.WRITES):
+            self._check_refused(connection, number, write)
+
+    def check_both_interfaces(self, node):
+        """After the upgrade, each fence stops a former holder through both interfaces."""
+        connection = Connection([node], 0, database=self.database)
+        for suffix in (*self.SAMPLES, *(f"http{number}" for number in self.SAMPLES)):
+            self._check_refused(connection, suffix, self.WRITES[0])
+            expect("the status of a put with an old token",
+                   self._put(node, suffix, self.TOKEN - 1), 412)
+
+    def _name(self, suffix):
+        return f"order:{self.database}:{suffix}"
+
+    def _put(self, node, suffix, token):
+        keyspace = f"db{self.database}" if self.database else "default"
+        path = f"/v1/kv/order?keyspace={keyspace}&fence={self._name(suffix)}={token}"
+        with contextlib.closing(node.client(60)) as client:
+            return client.insist("PUT", path, b"x").status
+
+    def _check_refused(self, connection, suffix, write):
+        try:
+            reply = connection.call("FENCE", self._name(suffix), self.TOKEN - 1, *write)
+        except redis.ResponseError as error:
+            reply = str(error).split()[0]
+        expect(f"the reply to {write[0]} with an old token", reply, "PRECONDITION")
 
 
 class Tasks:
@@ -114,6 +137,21 @@ class Tasks:
             assert client.post("/v1/attempts/report", {"results": [
                 {"attempt": task["attempt"], "verdict": "passed"} for task in tasks]}).ok
         expect("the list of tasks", sorted(payloads), sorted(self.runs[::2]))
+
+
+class Commands(Workload):
+    """The clients of both releases take turns to run a command on a task worker."""
+    POOL = "--pool", "commands"
+
+    def __init__(self, binaries, environment):
+        super().__init__("commands")
+        self.binaries, self.environment = binaries, environment
+
+    def execute(self, number):
+        output = run_cli("exec", *self.POOL, "--wait", f"{STALLED_AFTER}s", "--", "echo",
+                         f"step {number}", environment=self.environment,
+                         binary=self.binaries[number % len(self.binaries)])
+        expect("the output of the command", output, f"step {number}\n")
 
 
 class SmallWrites:
@@ -146,10 +184,14 @@ class AgedCluster:
         self.waiters = Waiters(self.nodes)
         self.stopping, self.loads = threading.Event(), []
         self.worker = self._start_jobs()
+        self.commands = Commands((old, BINARY), self.environment)
+        state = self.directory / "task-worker"
+        self.task_worker = Daemon(["worker", *Commands.POOL, "--dir", state], self.environment,
+                                  state, state.with_suffix(".log"), old)
         first = self.nodes[0]
         self.tasks = Tasks(first)
-        self.objects = [Queues(first), SpilledMessages(first), self.tasks,
-                        *(Fences(first, database) for database in (0, 1, 15))]
+        self.fences = [Fences(first, database) for database in (0, 1, 15)]
+        self.objects = [Queues(first), SpilledMessages(first), self.tasks, *self.fences]
         self._check_old_files("backup.qb", "backup")
         # A backup takes snapshots, so the small writes must come after the archive's base backup.
         self._check_old_files("archive", "backup", "follow", "--once")
@@ -165,14 +207,16 @@ class AgedCluster:
         def repeat(workload):
             while not self.stopping.wait(STEP_SECONDS):
                 workload.step()
-        pool = concurrent.futures.ThreadPoolExecutor(len(self.workloads))
-        self.loads = [pool.submit(repeat, workload) for workload in self.workloads]
+        workloads = [*self.workloads, self.commands]
+        pool = concurrent.futures.ThreadPoolExecutor(len(workloads))
+        self.loads = [pool.submit(repeat, workload) for workload in workloads]
         return self
 
     def __exit__(self, *_):
         self.stopping.set()
         concurrent.futures.wait(self.loads)
         self.worker.kill()
+        self.task_worker.kill()
 
     def check_after_roll(self):
         """Also makes a node write snapshots, which the other release then has to read."""
@@ -201,13 +245,16 @@ class AgedCluster:
         self.objects += self.workloads
         for home in range(3):
             self._check_objects(home)
+        for fences, node in zip(self.fences, self.nodes):
+            fences.check_both_interfaces(node)
         archive = self.directory / "archive"
         run_cli("backup", "follow", "--once", archive, environment=self.environment)
         check_restore(archive, self.objects, self.directory / "restored")
         self.tasks.finish(self.nodes[0])
         print(f"all aged objects are intact, also in the archive of both releases; the stream jobs "
               f"have written each of {sum(job.windows for job in self.jobs)} sums once; "
-              f"{self.waiters.served} waiting clients were served")
+              f"{self.waiters.served} waiting clients were served; the old task worker has run "
+              f"{self.commands.steps} commands")
 
     def _start_jobs(self):
         checkpoints = self.directory / "checkpoints"
