@@ -350,7 +350,7 @@ def test_a_file_sink_is_exact_if_a_failure_follows_the_end_of_its_input(site):
     if numbers_in(sink):
         seen_at = time.time() * 1000
         assert site.wait(name, lambda: site.counts(job)["completed"])  # Flink caches its responses
-        assert any(one["status"] == "COMPLETED" and one["trigger_timestamp"] < seen_at
+        assert any(one["status"] == "COMPLETED" and one["latest_ack_timestamp"] <= seen_at
                    for one in site.flink.ask(job + "/checkpoints")["history"])
     assert site.wait(name, lambda: has_written(2))
     site.cancel(name)
