@@ -21,12 +21,13 @@ pytest.register_assert_rewrite("backups", "flink_site", "redis_data", "stream_cl
 LONG = os.environ.get("QUORATE_LONG") == "1"
 # Each pytest-xdist process runs one file at a time. The slowest files start first, so that none of
 # them is still running when the other processes are idle.
-LONGEST = ("test_long_commands", "test_age", "test_runner_plain", "test_runner_session",
+LONGEST = ("test_long_commands", "test_guide", "test_runner_plain", "test_runner_session",
            "test_benches", "test_stream_failures", "test_stream_jobs", "test_locks_failures",
            "test_archive", "test_membership", "test_zones", "test_partitions", "test_outages",
            "test_fleet", "test_runner_pytest", "test_cache_backings", "test_workers", "test_queues",
            "test_tasks", "test_cache", "test_redis", "test_restarts", "test_stream_cluster",
-           "test_processes", "test_python_examples")
+           "test_processes", "test_python_examples", "test_stream_edits", "test_stream_python",
+           "test_stream_random", "test_stream_steps")
 # By default, a new node fills two 64 MiB log segments with zeros. That reduces latency, which the
 # gate does not measure, and is costly for the 700 nodes that it starts.
 GATE_SETTINGS = {"storage.segment_bytes": "1MiB"}

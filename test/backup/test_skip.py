@@ -131,7 +131,8 @@ def test_a_rebuilt_replica_does_not_apply_a_skipped_command_that_is_still_in_the
 
 
 @pytest.mark.unsanitized
-@pytest.mark.parametrize("fate", ["stopped", "killed", "wiped", "restored from a copy"])
+@pytest.mark.parametrize("fate", [
+    pytest.param("stopped", marks=pytest.mark.soak), "killed", "wiped", "restored from a copy"])
 def test_a_majority_cannot_skip_a_command_that_one_node_has_acknowledged(three, tmp_path, fate):
     three.wait_settled()
     leader, followers = three.leader(), three.followers()

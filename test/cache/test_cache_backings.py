@@ -85,6 +85,7 @@ def test_a_retry_at_a_new_leader_does_not_bring_back_an_overwritten_value(tmp_pa
         assert retry.json()["error"]["reason"] == "forgotten" and retry.retry == "no"
 
 
+@pytest.mark.soak
 def test_a_cache_without_a_backing_store_returns_no_stale_value_after_a_failover(tmp_path):
     with Cluster(tmp_path / "cluster") as cluster:
         cluster.start().wait_settled()
@@ -241,6 +242,7 @@ def test_a_graceful_stop_flushes_dirty_values(tmp_path):
 
 
 @pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.soak
 def test_a_graceful_stop_under_writes_loses_no_acknowledged_value(tmp_path, server, count):
     acknowledged, stop = [], threading.Event()
 

@@ -483,7 +483,8 @@ def test_a_node_survives_an_expensive_request_with_bounded_memory(directory, kin
 
 
 @pytest.mark.unsanitized
-@pytest.mark.parametrize("words", [("KV.GET", "big"), ("LRANGE", "list", "0", "-1")])
+@pytest.mark.parametrize("words", [
+    ("KV.GET", "big"), pytest.param(("LRANGE", "list", "0", "-1"), marks=pytest.mark.soak)])
 def test_memory_stays_bounded_when_many_clients_do_not_read_their_responses(directory, words):
     with Cluster(directory, count=1) as made, contextlib.ExitStack() as stack:
         node = made.start().nodes[1]

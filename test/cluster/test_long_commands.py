@@ -462,8 +462,9 @@ def test_a_node_stays_ready_after_a_wait_for_a_lock_has_timed_out(directory, kee
         keep(cluster)
 
 
-@pytest.mark.parametrize("role, scripts", [("writer", "different"), ("writer", "equal"),
-                                           ("reader", "different")])
+@pytest.mark.parametrize("role, scripts", [
+    ("writer", "different"), pytest.param("writer", "equal", marks=pytest.mark.soak),
+    pytest.param("reader", "different", marks=pytest.mark.soak)])
 def test_timeouts_caused_by_a_read_only_users_own_scripts_leave_the_node_ready(
         directory, tmp_path, keep, role, scripts):
     with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
@@ -492,6 +493,7 @@ def test_timeouts_caused_by_a_read_only_users_own_scripts_leave_the_node_ready(
         keep(cluster)
 
 
+@pytest.mark.soak
 def test_a_node_is_not_ready_after_a_script_times_out_behind_other_users_scripts(
         directory, tmp_path, keep):
     with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
@@ -621,6 +623,7 @@ def crash_twice(cluster, nodes):
                      first.log_text())[1]
 
 
+@pytest.mark.soak
 def test_a_halted_group_is_reported_and_resumes_after_a_skip(three):
     nodes = list(three.nodes.values())
     number = crash_twice(three, nodes)

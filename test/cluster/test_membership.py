@@ -20,6 +20,7 @@ def remove(cluster, number):
     wait_removed(cluster, number)
 
 
+@pytest.mark.soak
 def test_a_node_added_under_load_receives_replicas_and_no_write_is_lost(cluster):
     with Load(cluster) as load:
         load.wait_acknowledged(50)

@@ -239,7 +239,8 @@ def test_allow_oom_scripts_fail_once_the_memory_reserve_is_used_up(directory):
 
 
 @pytest.mark.parametrize("line", [
-    "LMOVE jobs NAME LEFT LEFT", "ONCE ID LMOVE jobs NAME LEFT LEFT", "KV.LIMIT NAME 9 1 1000000",
+    pytest.param("LMOVE jobs NAME LEFT LEFT", marks=pytest.mark.soak),
+    "ONCE ID LMOVE jobs NAME LEFT LEFT", "KV.LIMIT NAME 9 1 1000000",
     "XAUTOCLAIM stream group NAME 0 0 JUSTID"])
 def test_commands_that_store_new_names_fail_once_the_memory_reserve_is_used_up(directory, line):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:

@@ -321,8 +321,9 @@ def test_the_check_for_stale_values_finds_a_value_that_returns():
     assert not find_stale([old, new._replace(end=4.5), late])
 
 
-@pytest.mark.parametrize("settings", [{"volatile": True}, {"volatile": True, "local_reads": True},
-                                      {"local_reads": True}], ids="+".join)
+@pytest.mark.parametrize("settings", [
+    pytest.param({"volatile": True}, marks=pytest.mark.soak),
+    {"volatile": True, "local_reads": True}, {"local_reads": True}], ids="+".join)
 def test_no_value_is_stale_across_partitions_pauses_and_crashes(directory, keep, rounds, settings):
     with Network(3) as network, Cluster(directory, network=network) as cluster:
         create(cluster.start(), "pages", **settings)

@@ -277,6 +277,7 @@ def test_it(): subprocess.Popen(["setsid", "sh", "-c", "sleep 1000; : {mark}"])
     assert not processes_with(mark)
 
 
+@pytest.mark.soak
 def test_a_rerun_includes_the_files_that_an_interrupted_run_had_not_collected(project):
     slow = "import os, time\nwhile not os.path.exists('go'): time.sleep(0.05)\n"
     project.write("test_a.py", "def test_a(): pass\n")

@@ -85,7 +85,7 @@ def test_after(): pass
 
 @pytest.mark.parametrize("code, outcome, limit", [
     ("os._exit(0)", "crashed", "60s"),
-    ("os.kill(os.getpid(), signal.SIGSEGV)", "crashed", "60s"),
+    pytest.param("os.kill(os.getpid(), signal.SIGSEGV)", "crashed", "60s", marks=pytest.mark.soak),
     ("time.sleep(60)", "timed out", "3s")])
 def test_a_crash_or_hang_fails_only_the_test_that_caused_it(project, code, outcome, limit):
     project.write("test_crash.py", CRASH.format(code))
@@ -187,6 +187,7 @@ def test_flaky():
     assert "No test failed" in project.call("--last-failed").stdout
 
 
+@pytest.mark.soak
 def test_the_failures_of_an_earlier_run_run_again(project):
     project.write("test_a.py", "def test_1(): assert 0\ndef test_2(): pass\n")
     project.write("test_b.py", "def test_1(): assert 0\n")
@@ -244,7 +245,7 @@ def test_an_interrupted_run_can_be_resumed(project):
     assert outcomes(project.run("--last-failed", code=1)) == {"test_b.py::test_1": "failed"}
 
 
-@pytest.mark.parametrize("place", ["test", "session"])
+@pytest.mark.parametrize("place", ["test", pytest.param("session", marks=pytest.mark.soak)])
 def test_a_rerun_reports_a_failure_from_the_pytest_sessionfinish_hook(project, place):
     project.write("conftest.py", """
 import os, pathlib, signal, time

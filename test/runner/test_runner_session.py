@@ -76,6 +76,7 @@ def server():
 """
 
 
+@pytest.mark.soak
 def test_a_session_runs_again_if_its_process_is_lost(project):
     project.write("conftest.py", LEAKING + COUNTING)
     for fixture, code, said in (("", 0, "weight 6 of 3"), ("server", 1, "has leaked")):
@@ -170,7 +171,7 @@ def test_shards_agree_if_a_plugin_shuffles_the_files(project):
     assert list(project.run(*PYTEST, "--shard", "1/2", code=0)) == ["test_a.py::test_it"]
 
 
-@pytest.mark.parametrize("file", ["conftest.py", "test_a.py"])
+@pytest.mark.parametrize("file", ["conftest.py", pytest.param("test_a.py", marks=pytest.mark.soak)])
 def test_a_worker_with_a_broken_pytest_is_excluded_from_the_run(remote, tmp_path, file):
     """The first worker that gets the file is the broken one."""
     remote.write("test_a.py", "def test_it(): pass\n")

@@ -43,9 +43,9 @@ def result_rows(client):
 
 
 @pytest.mark.parametrize("kind, name", [
-    ("process", None), ("join", "pairs"), ("total", None),
+    ("process", None), ("join", "pairs"),
     *[pytest.param(*case, marks=pytest.mark.soak) for case in [
-        ("process", "sums"), ("join", None), ("total", "sums"), ("window", None),
+        ("process", "sums"), ("join", None), ("total", None), ("total", "sums"), ("window", None),
         ("window", "sums"), ("apply", None), ("apply", "sums")]]])
 def test_everyday_edits_of_a_running_job_keep_its_state(cluster, client, workers, kind, name):
     nodes = f"127.0.0.1:{cluster.running()[0].http}"

@@ -51,6 +51,7 @@ def leak(session, numbers):
     session.run(("KEYS *missing",), numbers[:1])
 
 
+@pytest.mark.soak
 @pytest.mark.unsanitized
 def test_no_cost_grows_with_the_number_of_objects_except_for_a_deliberate_leak(directory):
     leaking = Kind("leak", "", (f"SET leak:@ {random.randbytes(4_000).hex()}",), (leak,))
