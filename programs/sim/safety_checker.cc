@@ -133,6 +133,7 @@ void SafetyChecker::observe(NodeId id) {
   if (node == nullptr || !violation_.empty()) {
     return;
   }
+  check_decodable(id, *node);
   const IncarnationId incarnation = cluster_.incarnation(id);
   if (observed_replicas_.size() <= id.value()) {
     observed_replicas_.resize(id.value() + 1);
@@ -160,6 +161,17 @@ void SafetyChecker::observe(NodeId id) {
       group->raft().check_invariants();
       observe(id, *group, observed);
     }
+  }
+}
+
+// A leader refuses a command that it cannot decode, which would hide the bug that has produced the
+// command. Only a downgraded node may receive one.
+void SafetyChecker::check_decodable(NodeId id, const node::Node& node) {
+  const auto& failures = node.background_failures().by_task;
+  if (const auto found = failures.find("undecodable_command");
+      found != failures.end() && !cluster_.has_run_newer_release(id)) {
+    record_violation(
+        id, "node " + std::to_string(id.value()) + ": " + found->second.last_error.to_string());
   }
 }
 

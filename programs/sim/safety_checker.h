@@ -111,6 +111,7 @@ class SafetyChecker {
     bool is_quiescent = false;
   };
 
+  void check_decodable(NodeId id, const node::Node& node);
   void check_new_replica(NodeId id, const node::Group& group);
   void observe(NodeId id, const node::Group& group, ObservedReplica& observed);
   void check_role(NodeId id, const node::Group& group, ObservedReplica& observed);
