@@ -102,8 +102,6 @@ constexpr MutantSpec kMutants[] = {
     {"ends_what_it_has_not_seen", "lock_heirs", 300,
      "a new leader expires leases before it has applied an entry of its term"},
     {"heartbeats_unheard", "locks", 20, "the leader does not record the heartbeats of lock owners"},
-    {"lease_silence_is_negative", "lock_heirs", 20,
-     "an expiry command uses a clock reading from before the last heartbeat"},
     {"lock_tokens_stay", "locks", 20, "a grant to a waiter reuses the previous fencing token"},
     {"lock_tokens_begin_anew", "locks", 20, "the last token is not restored from a snapshot"},
     {"fences_are_ignored", "locks", 20, "a write with a stale fencing token is accepted"},

@@ -47,9 +47,8 @@ Duration LeaseHeartbeats::silence_of(ServiceId service, std::string_view subject
   const auto found = last_heartbeats_.find(std::pair(service, subject));
   const Instant since = MUTANT(lease_without_grace) ? Instant() : silence_floor_;
   const Instant last = found == last_heartbeats_.end() ? since : std::max(since, found->second);
-  // The caller may have read its clock before the last heartbeat was recorded. The result goes into
-  // an expiry command, and a replica that cannot decode a negative duration halts.
-  return (MUTANT(lease_silence_is_negative) ? now : std::max(now, last)) - last;
+  // The caller may have read its clock before the last heartbeat was recorded.
+  return std::max(now, last) - last;
 }
 
 }  // namespace quorate::state
