@@ -201,7 +201,9 @@ def failures_of(page, folder, environment=None):
     for name in ("bench", "clients", "deploy", "examples"):
         (work / name).symlink_to(ROOT / name)
     path = [BINARY.resolve().parent, os.path.dirname(sys.executable), os.environ["PATH"]]
-    environment = {**os.environ, "PATH": os.pathsep.join(map(str, path)), "HOME": str(folder),
+    # Pages run in threads, while pytest sets and deletes this variable in the main thread.
+    inherited = {name: os.environ[name] for name in os.environ if name != "PYTEST_CURRENT_TEST"}
+    environment = {**inherited, "PATH": os.pathsep.join(map(str, path)), "HOME": str(folder),
                    "PYTHONPATH": str(ROOT / "clients/python"), "TERM": "dumb", "NO_COLOR": "1",
                    "QUORATE_SOURCE": str(ROOT), **(environment or {})}
     # Unbuffered, print() writes a line in pieces, and the lines of two programs get mixed.
