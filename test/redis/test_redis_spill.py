@@ -115,17 +115,16 @@ def test_the_spill_limit_stops_producers_before_workers(directory, spill_max):
         wait_until(lambda: accepts_push(client))
 
 
-def test_background_spilling_stops_near_the_spill_limit(directory):
-    """The node may take another step of up to 2 MiB before its next measurement."""
+def test_background_spilling_stops_at_the_spill_limit(directory):
     settings = {**SETTINGS, "memory.state_max": "64MiB", "storage.spill_max": "1MiB"}
     with Cluster(directory, 1, settings) as cluster:
         node = cluster.start().nodes[1]
         client = connect(node)
-        push(client, 40)
-        client.config_set("maxmemory", 46 * MIB)  # three quarters are 8 MiB below the state
+        push(client, 24)
+        client.config_set("maxmemory", 28 * MIB)  # three quarters are 3 MiB below the jobs
         wait_until(lambda: spilled_bytes(node) >= MIB)
         time.sleep(0.5)
-        assert spilled_bytes(node) < 4 * MIB
+        assert spilled_bytes(node) < 1.5 * MIB
 
 
 def accepts_push(client):
