@@ -43,6 +43,15 @@ size_t heap_bytes(const std::string& bytes) {
 }
 void free_bytes(std::string& bytes) { std::string().swap(bytes); }
 
+// std::string::reserve() at least doubles the capacity, so a block could take twice its size.
+void reserve_exactly(std::string& bytes, size_t capacity) {
+  if (capacity > bytes.capacity()) {
+    std::string grown;
+    grown.reserve(capacity);
+    grown.append(bytes).swap(bytes);
+  }
+}
+
 }  // namespace
 
 SpillHandle SpillStore::assign_address(std::string_view bytes, uint64_t& end) const {
@@ -123,7 +132,8 @@ void SpillStore::put_in_memory(Block& block, uint64_t begin, std::string_view by
   }
   const size_t size = begin + bytes.size() - block.begin;
   if (size > block.bytes.capacity()) {
-    block.bytes.reserve(std::max(size, std::min<size_t>(2 * size, block_bytes_ - block.begin)));
+    reserve_exactly(block.bytes,
+                    std::max(size, std::min<size_t>(2 * size, block_bytes_ - block.begin)));
   }
   if (size > block.bytes.size()) {
     block.bytes.resize(size);
@@ -271,7 +281,7 @@ void SpillStore::clear() {
   ASSERT(!is_pinned_, "cannot clear spilled data while a snapshot is in progress");
   for (const auto& [number, block] : blocks_) {
     if (block.location == BlockLocation::kWriting) {
-      budget_->writing_bytes -= block.bytes.size();
+      budget_->writing_bytes -= heap_bytes(block.bytes);
     }
   }
   account_memory(memory_bytes_, 0);
@@ -304,13 +314,15 @@ void SpillStore::spill_to_fit_budget(uint64_t newest, SpillTiming timing) {
 
 void SpillStore::write(uint64_t block_number, Block& block, SpillTiming timing) {
   const size_t before = heap_bytes(block.bytes);
+  const size_t size = rounded_up(block.begin + block.bytes.size(), SpillArea::kPageBytes);
+  reserve_exactly(block.bytes, size);
   block.bytes.insert(0, std::exchange(block.begin, 0), '\0');
-  block.bytes.resize(rounded_up(block.bytes.size(), SpillArea::kPageBytes));
+  block.bytes.resize(size);
   account_memory(before, heap_bytes(block.bytes));
   in_memory_.erase(block_number);
   block.location = BlockLocation::kWriting;
   ++block_counts_by_file_[file_of(block_number)];  // keeps the file alive during the write
-  budget_->writing_bytes += block.bytes.size();
+  budget_->writing_bytes += heap_bytes(block.bytes);
   if (timing == SpillTiming::kRestoring || budget_->writing_bytes > kWritingBytesMax) {
     return on_written(block_number, area_->write_sync(address_of(block_number), block.bytes),
                       timing);
@@ -325,7 +337,7 @@ void SpillStore::on_written(uint64_t block_number, bool is_written, SpillTiming 
   const auto found = blocks_.find(block_number);
   ASSERT(found != blocks_.end() && found->second.location == BlockLocation::kWriting);
   Block& block = found->second;
-  budget_->writing_bytes -= block.bytes.size();
+  budget_->writing_bytes -= heap_bytes(block.bytes);
   budget_->has_failed_write = !is_written;
   if (!is_written) {
     budget_->retry_bytes = budget_->bytes + kRetryBytes;

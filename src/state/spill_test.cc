@@ -81,6 +81,24 @@ TEST(spill, memory_stays_within_its_bound_and_all_items_can_be_read) {
   EXPECT_EQ(disk.bytes(), 0u) << "the room goes back to the disk";
 }
 
+// Memory that is missing from `writing_bytes` would look like data that still has to be spilled.
+TEST(spill, a_block_takes_at_most_its_size_and_counts_in_full_while_it_is_written) {
+  for (size_t size = 50; size < 3 * SpillStore::kBlockBytes; size += size / 8) {
+    SCOPED_TRACE(size);
+    StringDisk disk(0);
+    SpillStore spill;
+    spill.attach_disk(disk);
+    Filled filled(spill);
+    SpillHandle newest = filled.put(size);
+    while (disk.budget().writing_bytes == 0) {
+      newest = filled.put(size);
+    }
+    spill.remove(newest);
+    EXPECT_EQ(disk.budget().bytes, disk.budget().writing_bytes);
+    EXPECT_LE(disk.budget().bytes, std::max(size + SpillArea::kPageBytes, SpillStore::kBlockBytes));
+  }
+}
+
 // The items resemble a queue in which one message in a hundred is dead or has a long delay.
 TEST(spill, the_space_of_removed_items_is_reclaimed_although_their_neighbours_stay) {
   StringDisk disk(0);

@@ -89,6 +89,20 @@ TEST_F(ValueSpillerTest, values_spill_only_above_the_target_and_only_down_to_it)
   EXPECT_GE(budget.memory_bytes, 550'000u);
 }
 
+TEST_F(ValueSpillerTest, a_slow_disk_does_not_make_more_values_spill) {
+  constexpr uint64_t kExcessBytes = 1'000'000;
+  budget.block_bytes = state::SpillStore::kBlockBytes;
+  add_elements(4'000);
+  machine.machine().report_to_spill_budget();
+  budget.target_bytes = budget.memory_bytes - kExcessBytes;
+  for (int tick = 0; tick < 20; ++tick) {
+    machine.compact();
+  }
+  disk.work();
+  EXPECT_GE(machine.spilled_bytes(), kExcessBytes);
+  EXPECT_LE(machine.spilled_bytes(), kExcessBytes + 2 * budget.block_bytes);
+}
+
 TEST_F(ValueSpillerTest, a_replay_and_a_restore_stay_near_the_limit_without_any_tick) {
   budget.bytes_max = 500'000;
   add_elements(1'000);
