@@ -100,13 +100,13 @@ Status check_audit_denials(const std::string& directory) {
   return Status::success();
 }
 
+}  // namespace
+
 bool has_help_argument(const Args& args) {
-  return std::any_of(args.begin(), args.end(), [&args](const std::string& arg) {
+  return std::any_of(args.begin(), std::ranges::find(args, "--"), [&args](const std::string& arg) {
     return arg == "--help" || arg == "-h" || (arg == "help" && &arg == &args.front());
   });
 }
-
-}  // namespace
 
 int audit_main(const Args& args) {
   if (args.empty() || has_help_argument(args)) {

@@ -28,6 +28,9 @@ inline constexpr int kExitRefused = 3;
 [[nodiscard]] int certs_main(const Args& args);
 [[nodiscard]] int audit_main(const Args& args);
 
+// True if the arguments ask for help. Those after "--" are not flags, and do not count.
+[[nodiscard]] bool has_help_argument(const Args& args);
+
 // Both print the error to standard error, and return the exit code.
 int report_failure(const Status& status);
 int report_usage_error(const std::string& command, const std::string& text);

@@ -526,9 +526,7 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
 }  // namespace
 
 int init_main(const Args& args) {
-  const bool wants_help = std::any_of(args.begin(), args.end(), [&args](const std::string& arg) {
-    return arg == "--help" || arg == "-h" || (arg == "help" && &arg == &args.front());
-  });
+  const bool wants_help = has_help_argument(args);
   if (args.empty() || wants_help) {
     (wants_help ? std::cout : std::cerr) << kInitHelp;
     return wants_help ? 0 : kExitUsage;

@@ -226,6 +226,12 @@ def test_a_directory_given_as_a_file_is_named_in_the_error(tmp_path, words, code
     assert str(tmp_path).encode() in done.stderr and b"terminate" not in done.stderr
 
 
+def test_a_file_name_after_two_dashes_is_not_a_request_for_help():
+    done = run("audit", "verify", "--", "-h")
+    assert (done.returncode, done.stdout) == (1, b"")
+    assert b"-h" in done.stderr
+
+
 def test_a_request_that_a_node_received_before_it_died_has_an_unknown_outcome():
     listener = socket.create_server(("127.0.0.1", 0))
 
