@@ -126,18 +126,18 @@ void SpillStore::put_in_memory(Block& block, uint64_t begin, std::string_view by
   const size_t before = heap_bytes(block.bytes);
   if (block.bytes.empty()) {
     block.begin = begin;
-  } else if (begin < block.begin) {
-    block.bytes.insert(0, block.begin - begin, '\0');
-    block.begin = begin;
   }
-  const size_t size = begin + bytes.size() - block.begin;
+  // A restore may put an item before those that the block already has.
+  const size_t prepended = block.begin - std::min(block.begin, begin);
+  block.begin -= prepended;
+  const size_t size = std::max(prepended + block.bytes.size(), begin + bytes.size() - block.begin);
   if (size > block.bytes.capacity()) {
-    reserve_exactly(block.bytes,
-                    std::max(size, std::min<size_t>(2 * size, block_bytes_ - block.begin)));
+    reserve_exactly(block.bytes, std::max(size, std::min<size_t>(2 * size, block_bytes_)));
   }
-  if (size > block.bytes.size()) {
-    block.bytes.resize(size);
+  if (prepended != 0) {
+    block.bytes.insert(0, prepended, '\0');
   }
+  block.bytes.resize(size);
   bytes.copy(block.bytes.data() + (begin - block.begin), bytes.size());
   account_memory(before, heap_bytes(block.bytes));
 }

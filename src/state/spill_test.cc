@@ -264,6 +264,19 @@ TEST(spill, items_can_be_restored_in_any_order) {
   restored.check();
 }
 
+TEST(spill, a_block_that_is_restored_backwards_takes_at_most_its_size) {
+  StringDisk disk(UINT64_MAX);
+  SpillStore spill;
+  spill.attach_disk(disk);
+  Filled filled(spill);
+  for (int item = 130; item >= 0; --item) {
+    filled.end = static_cast<uint64_t>(item) * 1'000;
+    (void)filled.put(1'000, SpillStore::SpillTiming::kRestoring);
+  }
+  filled.check();
+  EXPECT_LE(disk.budget().bytes, SpillStore::kBlockBytes);
+}
+
 // A discard may take effect long after it was requested.
 TEST(spill, items_added_after_a_restore_are_readable_although_the_newest_block_was_freed) {
   StringDisk disk(0);
