@@ -165,7 +165,7 @@ void SafetyChecker::observe(NodeId id) {
 }
 
 // A leader refuses a command that it cannot decode, which would hide the bug that has produced the
-// command. Only a downgraded node may receive one.
+// command. A node that has run the newer release is exempt, because it may have been downgraded.
 void SafetyChecker::check_decodable(NodeId id, const node::Node& node) {
   const auto& failures = node.background_failures().by_task;
   if (const auto found = failures.find("undecodable_command");
