@@ -28,7 +28,7 @@ import redis
 from cluster import BINARY, STOP_WITHIN, Cluster
 from endurance_run import run_cli
 from locking import nodes_of, quorate
-from redis_random import ONE_GROUP, parsed, random_commands, run_all
+from redis_random import ONE_GROUP, load_families, parsed, random_commands, run_all
 from upgrade_aged import AGED_SETTINGS, AgedCluster
 from verify_servers import count_unequal
 
@@ -40,6 +40,7 @@ SETTINGS = {"storage.snapshot_log_bytes": "1MiB", "storage.segment_bytes": "1MiB
 STEADY = {"consensus.election_timeout_min": "2s", "consensus.election_timeout_max": "3s"}
 SCRIPT = "redis.call('zadd', KEYS[1], ARGV[1], ARGV[1]); return redis.call('incr', KEYS[2])"
 RANDOM_KEYSPACE = "random"  # keeps the random commands away from the keys that have a ledger
+DATABASE_COUNT = 16
 FINALIZE = "quorate cluster upgrade finalize"
 # The Redis commands that this build's format level adds. Each has the commands that prepare its key
 # `k`, and its reply: {"DELEX k IFEQ v": ("SET k v", 1)}.
@@ -89,14 +90,26 @@ def in_random_context(words):
         [once + [b"EVAL", b"return redis.call(unpack(ARGV))", b"0", *words]]))
 
 
+def reply_within(replies):
+    """Returns the reply to the random command, given all replies to its context."""
+    if len(replies) == 1:
+        return replies[0]
+    _, queued, _, executed = replies
+    return queued if queued.startswith(b"-") else executed.removeprefix(b"*2\r\n")
+
+
 def run_random_commands(node, keyspace="default"):
-    """Sends the commands and transactions in one pipeline, and returns the replies."""
-    selected, *replies = run_all(node.resp, [
-        [b"KV.USE", keyspace.encode()],
-        *(command for words in random_commands(random, 300)
-          for command in in_random_context(words))])
-    assert selected == b"+OK\r\n", selected
-    return replies
+    """Sends the commands and transactions in one pipeline, and returns one reply per command. The
+    families use the same keys for different types, so they are spread over the databases."""
+    pipeline, spans = [[b"KV.USE", keyspace.encode()]], []
+    for number, family in enumerate(load_families()[0]):
+        pipeline.append([b"SELECT", b"%d" % (number % DATABASE_COUNT)])
+        for context in map(in_random_context, random_commands(random, 12, family)):
+            spans.append(slice(len(pipeline), len(pipeline) + len(context)))
+            pipeline += context
+    replies = run_all(node.resp, pipeline)
+    assert replies[0] == b"+OK\r\n", replies[0]
+    return [reply_within(replies[span]) for span in spans]
 
 
 def errors_among(replies):
@@ -119,7 +132,7 @@ def compare_releases(binaries, rounds):
     """Fails if the replicas of a new cluster differ after random commands, with or without a
     shortage of memory. The nodes lead in turn."""
     with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=ONE_GROUP) as cluster:
-        nodes, replies = list(cluster.nodes.values()), []
+        nodes, replies = list(cluster.nodes.values()), {"1gb": [], "1": []}
         for node, binary in zip(nodes, binaries):
             node.binary = str(binary)
         cluster.start()
@@ -128,12 +141,13 @@ def compare_releases(binaries, rounds):
                 transfer_leaderships(cluster, nodes[turn % len(nodes)])
                 client.config_set("maxmemory", limit)
                 for node in nodes:
-                    replies += run_random_commands(node)
+                    replies[limit] += run_random_commands(node)
                 cluster.wait_healthy()
                 assert not any(map(count_unequal, nodes)), "the replicas have unequal digests"
-        errors = errors_among(replies)
-        assert any(b"OOM" in error for error in errors)
-        print(f"both releases agree on {len(replies)} commands, of which {len(errors)} failed")
+        errors = errors_among(replies["1gb"])
+        assert any(reply.startswith(b"-OOM") for reply in replies["1"])
+        print(f"both releases agree on {len(replies['1gb'])} commands, of which {len(errors)} "
+              f"failed, and on {len(replies['1'])} more without memory")
 
 
 class Writer(threading.Thread):
