@@ -714,7 +714,10 @@ bool NodeAdmin::can_serve(std::string& reason) {
       return false;
     }
   }
-  if (deps_.node.dispatcher().refuses_clients()) {
+  // With access control, a node that has no deadline yet would refuse the first client to log in.
+  if (const node::RequestDispatcher& dispatcher = deps_.node.dispatcher();
+      dispatcher.has_serving_deadline() ? dispatcher.refuses_clients()
+                                        : deps_.config.access_control) {
     reason = node::RequestDispatcher::kRightsUnconfirmed;
     return false;
   }

@@ -457,3 +457,17 @@ def test_a_root_token_that_others_may_read_is_refused(directory, root_token):
                    "--raft-listen", "127.0.0.1:0", "--access-control", "true",
                    "--access-root-token-file", str(root_token))
     assert done.returncode != 0 and "chmod 600" in done.stderr, done
+
+
+def test_a_new_node_serves_a_token_as_soon_as_it_is_ready(directory, root_token):
+    settings = {"access.control": True, "access.root_token_file": str(root_token)}
+    grant = {"service": "kv", "scope": "default", "prefix": "", "rights": ["read", "write"]}
+    with Cluster(directory, count=1, settings=settings) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        wait_until(node.ready, pause=0.001)
+        _, created = ask(node, "POST", "/access/tokens", headers=bearer("r" * 48),
+                         body=json.dumps({"name": "app", "ttl": "1h", "grants": [grant]}))
+        token = json.loads(created)["token"]
+        status, body = ask(node, "PUT", "/v1/kv/a", "1", headers=bearer(token))
+        assert status == 200, body

@@ -5,12 +5,12 @@ import re
 import time
 
 
-def wait_until(condition, within=60):
+def wait_until(condition, within=60, pause=0.02):
     """Returns the first true result of condition(). Only a failing test waits `within` seconds."""
     deadline = time.monotonic() + within
     while not (result := condition()):
         assert time.monotonic() < deadline, f"the condition was still false after {within} s"
-        time.sleep(0.02)
+        time.sleep(pause)
     return result
 
 

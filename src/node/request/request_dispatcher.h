@@ -75,9 +75,11 @@ class RequestDispatcher final : public RequestRerouter,
   // admitted clients whose rights were revoked. After `until`, it therefore refuses its clients'
   // requests, except eventual reads of data that it had before. By default, it never refuses.
   void serve_clients_until(Instant until) { serves_clients_until_ = until; }
+  [[nodiscard]] bool has_serving_deadline() const {
+    return serves_clients_until_ != Instant::never();
+  }
   [[nodiscard]] bool refuses_clients() const {
-    return serves_clients_until_ != Instant::never() &&
-           context_.clock.now() >= serves_clients_until_;
+    return has_serving_deadline() && context_.clock.now() >= serves_clients_until_;
   }
   // Reports a request that has waited for the group and then failed. If that counts (timeouts.h),
   // it is added to TimedOutRequests, possibly after a round trip to the leader.
