@@ -179,6 +179,19 @@ TEST(sandbox, scripts_that_provoke_stack_or_integer_overflows_do_not_crash_the_s
           ":1"}});
 }
 
+// The heap grows until the hook collects garbage, right after sub() has returned a variable number
+// of results. The function then initializes its local variables, at the far end of its frame.
+TEST(sandbox, a_garbage_collection_in_the_hook_keeps_the_frame_of_the_running_function) {
+  std::string locals = "v0";
+  for (int i = 1; i < 190; ++i) {
+    locals += ", v" + std::to_string(i);
+  }
+  check({{"for round = 1, 20 do local s, kept = ('x'):rep(2e4), {} "
+          "local function f(i) table.insert(kept, s:sub(i)) local " +
+              locals + " end for i = 1, 2000 do f(i) end end return 1",
+          ":1"}});
+}
+
 TEST(sandbox, every_long_running_operation_can_be_killed_and_is_undone) {
   Harness harness;
   StepLimit step_limit;

@@ -240,6 +240,12 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
 // yields between them. It runs two cycles, because the cycle in progress may already have marked
 // objects as live that have become garbage since.
 void Sandbox::collect_garbage(lua_State* lua) {
+  // While a hook runs, Lua takes the frame of the interrupted function to end just above the top of
+  // the stack. After a call with a variable number of results, the real frame is larger, and the
+  // collector would shrink the stack under it. So reserve room for the largest possible frame. The
+  // call fails only if thousands of slots are in use, which cover the frame as well.
+  constexpr int kFrameSlotsMax = 256;
+  lua_checkstack(lua, kFrameSlotsMax);
   constexpr int kStepKibibytes = 64;
   for (int cycles = 0; cycles < 2; cycles += lua_gc(lua, LUA_GCSTEP, kStepKibibytes)) {
     maybe_yield();
