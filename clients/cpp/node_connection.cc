@@ -53,10 +53,10 @@ NodeConnection::NodeConnection(asio::io_context& loop, std::string host, std::st
 
 template <class Handler>
 auto NodeConnection::guard_handler(Handler handler) {
-  return
-      [ self = shared_from_this(), socket = socket_, handler = std::move(handler) ]<class... More>(
-          const Error& error,
-          More&&... more) mutable requires std::is_invocable_v<Handler&, const Error&, More&&...> {
+  return [self = shared_from_this(), socket = socket_, handler = std::move(handler)]<class... More>(
+             const Error& error, More&&... more) mutable
+    requires std::is_invocable_v<Handler&, const Error&, More&&...>
+  {
     if (self->socket_ == socket) {
       handler(error, more...);
     }

@@ -132,8 +132,7 @@ void LocalWatches::start(kv::KeyspaceId keyspace, const std::string& prefix,
 
 Host::Host(server::Config config, LogSink log_sink)
     : config_(std::move(config)),
-      log_(
-          clock_, config_.log_level, log_sink ? std::move(log_sink) : [](std::string_view) {}) {}
+      log_(clock_, config_.log_level, log_sink ? std::move(log_sink) : [](std::string_view) {}) {}
 
 Result<std::shared_ptr<Host>> Host::start(server::Config config, LogSink log_sink,
                                           bool serves_http) {

@@ -45,7 +45,9 @@ TEST_F(EmbeddedLocks, an_owner_name_that_is_in_use_is_refused_unless_the_session
   EXPECT_EQ(LockSession::open(*database_, {.owner = "worker"}).status().code(),
             Code::kAlreadyExists);
   const Result<LockGuard> held = a->acquire("x");
-  { EXPECT_TRUE(session({.owner = "worker", .join = true})->acquire("x", kNow).ok()); }
+  {
+    EXPECT_TRUE(session({.owner = "worker", .join = true})->acquire("x", kNow).ok());
+  }
   EXPECT_EQ(a->holder("x")->first, "worker");
 }
 

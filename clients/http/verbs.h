@@ -117,9 +117,8 @@ struct DecodedResponse : T {
 template <class T>
 struct ClientFormOf : std::type_identity<T> {};
 template <class T>
-requires std::default_initializable<typename T::ClientForm>
-struct ClientFormOf<T> : std::type_identity<typename T::ClientForm> {
-};
+  requires std::default_initializable<typename T::ClientForm>
+struct ClientFormOf<T> : std::type_identity<typename T::ClientForm> {};
 template <class V>
 using AnswerOf = typename ClientFormOf<typename V::Answer>::type;
 template <class V>

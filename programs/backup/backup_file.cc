@@ -84,7 +84,7 @@ Result<BlockWriter> BlockWriter::create(const std::string& path, Mode mode) {
   writer.path_ = path == "-" ? "standard output" : path;
   writer.mode_ = mode;
   writer.crc_seed_ = static_cast<uint32_t>(random_id());
-  struct stat file_stat {};
+  struct stat file_stat{};
   writer.is_pipe_ =
       path == "-" || (::stat(path.c_str(), &file_stat) == 0 && !S_ISREG(file_stat.st_mode));
   const std::string name = writer.is_pipe_ || mode == Mode::kWriteInPlace ? path : path + ".part";

@@ -467,7 +467,7 @@ Status execute_plan(CommandContext& context, const RestorePlan& plan, LogicalRes
 // A restore reads its input twice, so a pipe is first copied into a temporary file. Returns a
 // path by which it can be opened.
 Result<std::string> spool(const std::string& path, system::File& copy, ProgressReporter& progress) {
-  struct stat file_stat {};
+  struct stat file_stat{};
   if (path != "-" && (::stat(path.c_str(), &file_stat) != 0 || !S_ISFIFO(file_stat.st_mode))) {
     return path;
   }

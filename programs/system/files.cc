@@ -28,7 +28,7 @@ Status read_error(const std::string& path) {
 }
 
 bool is_directory(const std::string& path) {
-  struct stat file_stat {};
+  struct stat file_stat{};
   return ::stat(path.c_str(), &file_stat) == 0 && S_ISDIR(file_stat.st_mode);
 }
 
@@ -105,7 +105,7 @@ Status write_file(std::FILE* file, std::string_view bytes, const std::string& pa
 
 Result<AtomicFileWriter> AtomicFileWriter::open(const std::string& path,
                                                 const ReplaceOptions& options) {
-  struct stat file_stat {};
+  struct stat file_stat{};
   AtomicFileWriter writer;
   writer.path_ = path;
   writer.is_durable_ = options.is_durable;

@@ -44,7 +44,9 @@ TEST(stop_signal, the_exit_of_a_child_ends_a_wait) {
 TEST(stop_signal, a_signal_after_the_end_of_a_listener_stays_pending) {
   EXPECT_TRUE(run_in_child([] {
                 const StopSignal signals;
-                { const SignalListener listener(signals, exit_by_signal); }
+                {
+                  const SignalListener listener(signals, exit_by_signal);
+                }
                 ::kill(::getpid(), SIGTERM);
                 return signals.drain() == std::vector{SIGTERM};
               }).is_success());

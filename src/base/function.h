@@ -23,9 +23,9 @@ class UniqueFunction<R(Args...)> {
   UniqueFunction(std::nullptr_t) {}  // NOLINT: implicit, like std::function
 
   template <class F>
-  requires(!std::is_same_v<std::decay_t<F>, UniqueFunction> &&
-           std::is_invocable_r_v<R, std::decay_t<F>&, Args...>)
-      UniqueFunction(F&& callable) {  // NOLINT: implicit, like std::function
+    requires(!std::is_same_v<std::decay_t<F>, UniqueFunction> &&
+             std::is_invocable_r_v<R, std::decay_t<F>&, Args...>)
+  UniqueFunction(F&& callable) {  // NOLINT: implicit, like std::function
     using StoredCallable = std::decay_t<F>;
     if constexpr (kFitsInPlace<StoredCallable>) {
       new (&storage_) StoredCallable(std::forward<F>(callable));
@@ -69,9 +69,9 @@ class UniqueFunction<R(Args...)> {
   };
 
   template <class Callable>
-  static constexpr bool kFitsInPlace = sizeof(Callable) <= kInPlaceBytes &&
-                                       alignof(Callable) <= alignof(std::max_align_t) &&
-                                       std::is_nothrow_move_constructible_v<Callable>;
+  static constexpr bool kFitsInPlace =
+      sizeof(Callable) <= kInPlaceBytes && alignof(Callable) <= alignof(std::max_align_t) &&
+      std::is_nothrow_move_constructible_v<Callable>;
 
   template <class Callable>
   static constexpr VirtualTable kInPlaceVtable = {

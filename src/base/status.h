@@ -134,7 +134,9 @@ class [[nodiscard]] Result {
   Result(Status status) : status_(std::move(status)) {  // NOLINT: implicit on purpose
     ASSERT(!status_.ok(), "a Result needs a value or a failure");
   }
-  Result(const Result& other) requires std::is_copy_constructible_v<T> : status_(other.status_) {
+  Result(const Result& other)
+    requires std::is_copy_constructible_v<T>
+      : status_(other.status_) {
     if (ok()) {
       new (&value_) T(other.value_);
     }

@@ -38,8 +38,9 @@ class JsonWriter {
   JsonWriter& field(std::string_view name, std::same_as<bool> auto value) {
     return key(name).boolean(value);
   }
-  JsonWriter& field(std::string_view name, std::unsigned_integral auto value) requires(
-      !std::same_as<decltype(value), bool>) {
+  JsonWriter& field(std::string_view name, std::unsigned_integral auto value)
+    requires(!std::same_as<decltype(value), bool>)
+  {
     return key(name).number(value);
   }
   JsonWriter& field(std::string_view name, std::signed_integral auto value) {

@@ -67,8 +67,7 @@ Response error_response(const Status& status, std::string_view details) {
   // A message may quote a client's input, which need not be valid UTF-8.
   std::string message = status.message();
   if (!is_utf8(message)) {
-    std::replace_if(
-        message.begin(), message.end(), [](char c) { return (c & 0x80) != 0; }, '?');
+    std::replace_if(message.begin(), message.end(), [](char c) { return (c & 0x80) != 0; }, '?');
   }
   JsonWriter json(response.body);
   json.begin_object().key("error").begin_object();

@@ -146,7 +146,7 @@ void Budget::evict_one() {
   drop(*largest.tickets.begin()->second, &DropReport::evicted);
 }
 
-void Budget::drop(Ticket& ticket, uint64_t DropReport::*counter) {
+void Budget::drop(Ticket& ticket, uint64_t DropReport::* counter) {
   record_drop(counter, ticket.peer_);
   UniqueFunction<void()> close = std::move(ticket.close_);
   remove(ticket);
@@ -171,7 +171,7 @@ void Budget::remove(Ticket& ticket) {
   reschedule(source);
 }
 
-void Budget::record_drop(uint64_t DropReport::*counter, std::string_view peer) {
+void Budget::record_drop(uint64_t DropReport::* counter, std::string_view peer) {
   DropReport& report = report_.has_value() ? *report_ : report_.emplace();
   ++(report.*counter);
   report.last_address = address_of(peer);

@@ -100,7 +100,7 @@ class Budget {
   // Accepting has a separate share, because the source address is only known afterwards.
   [[nodiscard]] Duration meter_accepts(UniqueFunction<void()> accept);
   // Increments a counter of the report.
-  void record_drop(uint64_t DropReport::*counter, std::string_view peer);
+  void record_drop(uint64_t DropReport::* counter, std::string_view peer);
   // Returns what has been counted since the last call, if anything.
   [[nodiscard]] std::optional<DropReport> take_report() { return std::exchange(report_, {}); }
 
@@ -132,7 +132,7 @@ class Budget {
 
   [[nodiscard]] Source& source_of(std::string_view peer);
   void set_stage(Ticket& ticket, Stage stage);
-  void drop(Ticket& ticket, uint64_t DropReport::*counter);
+  void drop(Ticket& ticket, uint64_t DropReport::* counter);
   void remove(Ticket& ticket);
   void enqueue(Ticket& ticket);
   void charge(Ticket& ticket, Duration cost);

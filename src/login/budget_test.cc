@@ -40,8 +40,7 @@ class LoginBudget : public ::testing::Test, public env::Clock, public env::Timer
     return *tickets_.emplace_back(budget_.admit(peer, [this, peer] { closed_ += peer + " "; }));
   }
   // Queues a step that takes a millisecond.
-  void step(
-      Ticket& ticket, std::function<void()> then = [] {}) {
+  void step(Ticket& ticket, std::function<void()> then = [] {}) {
     ticket.run([this, &ticket, then] {
       if (ticket.is_pending()) {
         now_ = now_ + Duration::millis(1);

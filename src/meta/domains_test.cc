@@ -36,7 +36,7 @@ Topology sited(const std::string& sites) {
   return topology;
 }
 
-size_t stopped_by_worst(const ClusterMap& map, std::string NodeLocation::*domain) {
+size_t stopped_by_worst(const ClusterMap& map, std::string NodeLocation::* domain) {
   std::map<std::string, size_t> stopped = {{"", 0}};
   for (const Group& group : map.groups) {
     std::map<std::string, size_t> voters;

@@ -84,7 +84,7 @@ int flags_of(env::OpenMode mode) {
 
 // Opens the file if it is so large that freeing it at once would take long. Otherwise returns -1.
 int open_if_large(int root, const std::string& path) {
-  struct stat found {};
+  struct stat found{};
   if (::fstatat(root, path.c_str(), &found, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(found.st_mode) ||
       static_cast<uint64_t>(found.st_size) < kGradualFreeBytesMin) {
     return -1;
@@ -96,7 +96,7 @@ int open_if_large(int root, const std::string& path) {
 // safe if no other descriptor in any process refers to the file. The kernel grants a write lease
 // (F_SETLEASE) only in that case, so the lease serves as the test.
 uint64_t truncatable_size(int descriptor) {
-  struct stat info {};
+  struct stat info{};
   if (::fstat(descriptor, &info) != 0 || info.st_nlink != 0 ||
       ::fcntl(descriptor, F_SETLEASE, F_WRLCK) != 0) {
     return 0;

@@ -273,7 +273,7 @@ TEST_P(DiskTest, a_large_file_is_unlinked_at_once_and_its_space_is_freed_soon) {
 }
 
 uint64_t size_of(int descriptor) {
-  struct stat info {};
+  struct stat info{};
   EXPECT_EQ(::fstat(descriptor, &info), 0);
   return static_cast<uint64_t>(info.st_size);
 }
@@ -481,7 +481,7 @@ TEST_P(DiskTest, discarding_blocks_frees_their_space) {
   bool done = false;  // set by a job queued after the discard
   file->write_background(64 * kPage, "", SyncMode::kData, [&done](const Status&) { done = true; });
   turn_until([&] { return done; });
-  struct stat status {};
+  struct stat status{};
   ASSERT_EQ(::stat((root_ + "/holes").c_str(), &status), 0);
   EXPECT_LE(static_cast<size_t>(status.st_blocks) * 512, 40 * kPage);
   EXPECT_EQ(content(*file).substr(0, 16 * kPage), std::string(16 * kPage, 'x'));

@@ -473,7 +473,7 @@ File::~File() {
 }
 
 Result<uint64_t> File::size() {
-  struct stat info {};
+  struct stat info{};
   if (::fstat(state_->descriptor, &info) != 0) {
     return errno_status("size of " + state_->path, errno);
   }

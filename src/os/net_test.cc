@@ -172,7 +172,7 @@ TEST(Net, damage_closes_the_link_and_is_counted) {
   struct Row {
     const char* what;
     std::string bytes;
-    uint64_t Net::Counters::*counter;
+    uint64_t Net::Counters::* counter;
   };
   std::string corrupt = framed("payload");
   corrupt.back() = 'X';

@@ -275,13 +275,15 @@ bool Node::Core::may_quiesce() const {
   // on_link() resumes the heartbeats when a follower reconnects.
   const Duration active_window = timeout_min * timeout_factor();
   return now - quorum_contact_time() < active_window &&
-         std::all_of(leader.peers.begin(), leader.peers.end(), [&](const Progress& peer) {
-           return std::find(disconnected_peers.begin(), disconnected_peers.end(), peer.node) !=
-                      disconnected_peers.end() ||
-                  (peer.match == last && peer.applied == last &&
-                   peer.state == ProgressState::kReplicate && !peer.vote_unreliable &&
-                   now - peer.last_contact < active_window);
-         });
+         std::all_of(
+             leader.peers.begin(), leader.peers.end(),
+             [&](const Progress& peer) {
+               return std::find(disconnected_peers.begin(), disconnected_peers.end(), peer.node) !=
+                          disconnected_peers.end() ||
+                      (peer.match == last && peer.applied == last &&
+                       peer.state == ProgressState::kReplicate && !peer.vote_unreliable &&
+                       now - peer.last_contact < active_window);
+             });
 }
 
 void Node::Core::quiesce() {

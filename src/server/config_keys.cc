@@ -39,7 +39,7 @@ Result<Address> read_address(std::string_view text) {
   return *address;
 }
 
-template <Duration Config::*field>
+template <Duration Config::* field>
 Status set_duration(Config& config, const SettingValues& values) {
   // This limit can be added to any time without overflow.
   constexpr Duration kDurationMax = Duration::seconds(int64_t{36'500} * 86'400);
@@ -51,7 +51,7 @@ Status set_duration(Config& config, const SettingValues& values) {
   return Status::success();
 }
 
-template <uint64_t Config::*field, uint64_t max>
+template <uint64_t Config::* field, uint64_t max>
 Status set_size(Config& config, const SettingValues& values) {
   const std::optional<uint64_t> bytes = parse_size(values[0]);
   if (!bytes.has_value()) {
@@ -89,19 +89,19 @@ Status set_count(Config& config, const SettingValues& values) {
   return Status::success();
 }
 
-template <std::string Config::*field>
+template <std::string Config::* field>
 Status set_text(Config& config, const SettingValues& values) {
   config.*field = values[0];
   return Status::success();
 }
 
-template <std::vector<std::string> Config::*field>
+template <std::vector<std::string> Config::* field>
 Status set_strings(Config& config, const SettingValues& values) {
   config.*field = values;
   return Status::success();
 }
 
-template <bool Config::*field>
+template <bool Config::* field>
 Status set_flag(Config& config, const SettingValues& values) {
   if (values[0] != "true" && values[0] != "false") {
     return invalid_value("must be true or false");
@@ -110,7 +110,7 @@ Status set_flag(Config& config, const SettingValues& values) {
   return Status::success();
 }
 
-template <Address Config::*field>
+template <Address Config::* field>
 Status set_address(Config& config, const SettingValues& values) {
   const Result<Address> parsed = read_address(values[0]);
   RETURN_IF_ERROR(parsed);
@@ -118,7 +118,7 @@ Status set_address(Config& config, const SettingValues& values) {
   return Status::success();
 }
 
-template <std::optional<Address> Config::*field>
+template <std::optional<Address> Config::* field>
 Status set_optional_address(Config& config, const SettingValues& values) {
   config.*field = std::nullopt;
   if (!values[0].empty()) {
@@ -150,7 +150,7 @@ Status check_one_of(const std::string& value, std::initializer_list<std::string_
 
 // Parses a setting that is a name, such as `zone` or `host`. Only a few special characters are
 // allowed, because names appear in tables, metric labels and comma-separated lists.
-template <std::string Config::*field>
+template <std::string Config::* field>
 Status set_name(Config& config, const SettingValues& values) {
   const bool is_valid_name = std::ranges::all_of(values[0], [](unsigned char c) {
     return std::isalnum(c) != 0 || c == '-' || c == '_' || c == '.';

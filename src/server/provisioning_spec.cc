@@ -37,7 +37,7 @@ Status invalid_argument(std::string text) {
 // Fails if a file with a password is accessible to all users. Access by the file's Unix group is
 // allowed, because Kubernetes mounts secrets that way.
 Status check_not_world_accessible(const std::string& path) {
-  struct stat file_stat {};
+  struct stat file_stat{};
   if (::stat(path.c_str(), &file_stat) == 0 && (file_stat.st_mode & S_IRWXO) != 0) {
     return invalid_argument(path +
                             " has a password but is accessible to all users; run chmod o= on it");

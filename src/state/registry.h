@@ -69,9 +69,7 @@ concept HidesExpiredKeys = requires(const M& const_machine) {
 
 // A machine that can defragment its memory; see AnyMachine::compact().
 template <class M>
-concept SupportsCompaction = requires(M& machine) {
-  machine.compact();
-};
+concept SupportsCompaction = requires(M& machine) { machine.compact(); };
 
 // A machine whose commands and queries may have to read records from disk; see Table::spill().
 template <class M>
@@ -120,12 +118,12 @@ concept SupportsSpeculation = requires(M machine, std::string_view command,
 // A machine that can load a command's data into the CPU cache in advance; see
 // AnyMachine::prefetch().
 template <class M>
-concept SupportsPrefetch = requires(const M& const_machine, std::string_view command, uint64_t hint,
-                                    int step) {
-  { const_machine.prefetch_self(step) } -> std::same_as<void>;
-  { const_machine.prefetch(command) } -> std::same_as<uint64_t>;
-  { const_machine.prefetch_more(hint) } -> std::same_as<void>;
-};
+concept SupportsPrefetch =
+    requires(const M& const_machine, std::string_view command, uint64_t hint, int step) {
+      { const_machine.prefetch_self(step) } -> std::same_as<void>;
+      { const_machine.prefetch(command) } -> std::same_as<uint64_t>;
+      { const_machine.prefetch_more(hint) } -> std::same_as<void>;
+    };
 
 // Writes the status that begins every encoded answer.
 void encode_status(const Status& status, std::string& out);
@@ -209,8 +207,7 @@ class MachineAdapter final : public AnyMachine {
     if constexpr (SupportsSpeculation<M>) {
       return M::execution_mode_of(command);
     }
-    return requires { M::kMayYield; }
-    ? ExecutionMode::kLong : ExecutionMode::kShort;
+    return requires { M::kMayYield; } ? ExecutionMode::kLong : ExecutionMode::kShort;
   }
   void begin_speculation() override {
     if constexpr (SupportsSpeculation<M>) {

@@ -593,7 +593,7 @@ struct ApiSelector {
   using Type = Api<M>;
 };
 template <class M>
-requires requires { typename M::Api; }
+  requires requires { typename M::Api; }
 struct ApiSelector<M> {
   using Type = typename M::Api;
 };

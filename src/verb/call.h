@@ -91,19 +91,15 @@ template <class V>
 }
 
 template <class V>
-concept RunsInSteps = kHooksOf<V>
-.advance;
+concept RunsInSteps = kHooksOf<V>.advance;
 template <class V>
-concept MayBlock = kHooksOf<V>
-.is_empty;
+concept MayBlock = kHooksOf<V>.is_empty;
 
 // A service may partition one named object, such as a queue, over several groups.
 // M::PartitionRouter<Api<M>> then routes the calls for such objects. If a request reaches the wrong
 // group, that group answers with M::WrongPartitionAnswer.
 template <class M>
-concept IsPartitioned = requires {
-  typename M::WrongPartitionAnswer;
-};
+concept IsPartitioned = requires { typename M::WrongPartitionAnswer; };
 
 template <class M, class Api>
 struct PartitionRouterOf {

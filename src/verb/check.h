@@ -95,7 +95,7 @@ class LimitChecker {
       return true;
     } else if constexpr (kIsVariant<T>) {
       return std::visit([](const auto& active) { return fits(active, kAnyValue); }, value);
-    } else if constexpr (requires(LimitChecker & io) { T::fields(value, io); }) {
+    } else if constexpr (requires(LimitChecker& io) { T::fields(value, io); }) {
       LimitChecker inner;
       T::fields(value, inner);
       if constexpr (HasError<T>) {

@@ -33,8 +33,7 @@ constexpr Hooks defined_hooks() {
 }
 
 template <class V>
-concept ListsItsHooks = defined_hooks<V>()
-== verb_of<V>().hooks;
+concept ListsItsHooks = defined_hooks<V>() == verb_of<V>().hooks;
 
 // Using this constant does not compile if V's list is wrong.
 template <ListsItsHooks V>

@@ -26,9 +26,7 @@ struct UnlistedHook {
 
 // Every Api takes a verb as Validated<V>.
 template <class V>
-constexpr bool kCanBeCalled = requires {
-  typename Validated<V>;
-};
+constexpr bool kCanBeCalled = requires { typename Validated<V>; };
 
 TEST(Hooks, a_verb_compiles_only_if_it_defines_exactly_the_hooks_that_it_lists) {
   static_assert(kCanBeCalled<CorrectHook> && kHooksOf<CorrectHook>.items_max);

@@ -16,7 +16,7 @@ namespace quorate::verb {
 // Concatenates the `items` of all pages and sorts them by `less`. If Page has a field `more`, the
 // result is cut to `max` items, and `more` says whether any items are left out.
 template <class Page, class Item, class Less>
-[[nodiscard]] Page merge_pages(const std::vector<Page>& pages, std::vector<Item> Page::*items,
+[[nodiscard]] Page merge_pages(const std::vector<Page>& pages, std::vector<Item> Page::* items,
                                Less less, size_t max = SIZE_MAX) {
   Page merged;
   std::vector<Item>& all_items = merged.*items;

@@ -112,8 +112,10 @@ struct HasResource {
   // Also searches a nested struct that is declared with an empty name, as in io("", self.who). Its
   // fields count as fields of the request.
   template <class T>
-  requires requires(const T& part, HasResource& io) { T::fields(part, io); }
-  constexpr void operator()(const char (&)[1], const T& part) { T::fields(part, *this); }
+    requires requires(const T& part, HasResource& io) { T::fields(part, io); }
+  constexpr void operator()(const char (&)[1], const T& part) {
+    T::fields(part, *this);
+  }
 
   bool found = false;
 };

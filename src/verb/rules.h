@@ -233,14 +233,11 @@ concept NameValuePair = !StringEncodedValue<T> && requires(const T& value) {
 
 // A struct with declared fields.
 template <class T>
-concept StructWithFields = std::is_class_v<T> && requires(T& value, int& io) {
-  T::fields(value, io);
-};
+concept StructWithFields =
+    std::is_class_v<T> && requires(T& value, int& io) { T::fields(value, io); };
 
 template <class T>
-concept DeclaredVerb = requires {
-  T::kVerb;
-};
+concept DeclaredVerb = requires { T::kVerb; };
 
 inline constexpr Verb kDefaultVerb = {};
 // Returns the Verb that describes the command or query T. A public operation declares its Verb as

@@ -302,7 +302,7 @@ std::vector<TestSpec> select_tests(std::vector<TestSpec> tests, std::vector<bool
 }
 
 std::vector<TestId> group_representatives(const std::vector<TestSpec>& tests,
-                                          std::vector<TestId> TestSpec::*dependency_list) {
+                                          std::vector<TestId> TestSpec::* dependency_list) {
   // Union-find with path halving. The root of each group is its first test.
   std::vector<TestId> parents(tests.size());
   std::iota(parents.begin(), parents.end(), 0);

@@ -134,7 +134,7 @@ class TestScheduler {
 // dependency lists: TestSpec::prerequisites, and the member that `dependency_list` points to (for
 // example &TestSpec::run_after).
 [[nodiscard]] std::vector<TestId> group_representatives(
-    const std::vector<TestSpec>& tests, std::vector<TestId> TestSpec::*dependency_list);
+    const std::vector<TestSpec>& tests, std::vector<TestId> TestSpec::* dependency_list);
 
 // Returns which tests belong to shard `index` (zero-based) of `count`. The result depends only on
 // the list, so independent machines agree on it. Tests that depend on each other stay together.

@@ -122,8 +122,8 @@ PageLimits page_limits_of(const Request& request) {
 // they are sorted (`sort_key`).
 template <class PageType, class EntryType>
 struct PageAccessors {
-  std::vector<EntryType> PageType::*list;
-  std::string_view EntryType::*position;
+  std::vector<EntryType> PageType::* list;
+  std::string_view EntryType::* position;
 };
 
 // Merges one page from each group into a single sorted page. If a group has more entries, we only

@@ -310,7 +310,7 @@ class Api {
   // Writes such as Delete and Txn (see TranslatedRequest) have no command of their own in the log.
   // This overload sends them as Redis commands, and converts the replies back to the typed answer.
   template <class V, class F>
-  requires kIsTranslatedRequest<V>
+    requires kIsTranslatedRequest<V>
   void propose(GroupId group, Validated<V> checked, const WriteOptions& options, F&& done) {
     propose_request(
         group, *checked, options,

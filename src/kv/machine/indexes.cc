@@ -408,8 +408,8 @@ bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64
     }
     const Item item = item_with_value(key_record_of(next.record()), decompressed);
     steps_left -= std::min(steps_left, 1 + item.value_bytes / kBytesPerStep);
-    const IndexedValues values = indexed_values(
-        {&index, 1}, [](const IndexRecord&) { return true; }, item.value, yielder_);
+    const IndexedValues values =
+        indexed_values({&index, 1}, [](const IndexRecord&) { return true; }, item.value, yielder_);
     const std::string& encoded = values.encoded.front();
     if (index.record.unique && item.expires > at &&
         (encoded.empty() ? values.over_limit_index != nullptr

@@ -44,7 +44,7 @@ KeyspaceUsage usage_of(const UsageDelta& used) {
   return usage;
 }
 
-constexpr int64_t UsageDelta::*kUsageFields[] = {
+constexpr int64_t UsageDelta::* kUsageFields[] = {
     &UsageDelta::keys, &UsageDelta::bytes, &UsageDelta::saved_bytes, &UsageDelta::expiring_keys,
     &UsageDelta::expiring_bytes};
 

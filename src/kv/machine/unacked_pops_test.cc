@@ -58,9 +58,7 @@ TEST_P(UnackedPops, a_deleted_list_does_not_return) {
       [&] { redis_("rpush source 1"), redis_("copy source list replace"); },
       [&] { apply(Flush()); },
       [&] { apply(DeleteRange{.is_flush = true}); },
-      [&] {
-        apply(DeleteRange{.range = {"l", "m"}});
-      }};
+      [&] { apply(DeleteRange{.range = {"l", "m"}}); }};
   for (size_t number = 0; number < deletions.size(); ++number) {
     pop("list");
     deletions[number]();

@@ -70,8 +70,7 @@ class ValueSpillerTest : public ::testing::Test {
   state::TableSpillBudget& budget = [this]() -> auto& {
     disk.table_budget().block_bytes = 4'096;
     return disk.table_budget();
-  }
-  ();
+  }();
   state::MachineAdapter<State> machine{State::Options{.history_bytes_max = 1'000, .disk = &disk}};
   const std::string value = std::string(kValueBytes, 'v');
   std::vector<std::string> names;

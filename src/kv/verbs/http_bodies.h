@@ -172,7 +172,7 @@ struct IndexesResponse {
 template <class V>
 struct ResponseType : std::type_identity<typename V::Answer> {};
 template <class V>
-requires requires { typename V::Response; }
+  requires requires { typename V::Response; }
 struct ResponseType<V> : std::type_identity<typename V::Response> {};
 template <class V>
 using ResponseOf = typename ResponseType<V>::type;

@@ -102,15 +102,15 @@ TEST(lua, patterns_match_as_in_lua) {
 }
 
 TEST(lua, json_behaves_like_cjson) {
-  check(
-      {{R"(return cjson.encode({1, 0.1, 'a/\n\1', {}, {a=cjson.null}, nil, 1e15}))",
-        R"([1,0.1,"a\/\n\u0001",{},{"a":null},null,1e+15])"},
-       {R"(return cjson.decode('{"a": [1e2, "\\u00e9\\ud83d\\ude00", true]}').a)", "*3 :100 é😀 :1"},
-       {"cjson.decode('[1,]')", "-Expected value but found T_ARR_END at character 4"},
-       {"cjson.decode('\"\\\\ud800\"')", "-invalid unicode escape code at character 2"},
-       {"cjson.encode({[100]=1})", "-excessively sparse array"},
-       {"cjson.encode_invalid_numbers('null') return cjson.encode(0/0)", "null"},
-       {"cjson.encode(0/0)", "-must not be NaN or Inf"}});
+  check({{R"(return cjson.encode({1, 0.1, 'a/\n\1', {}, {a=cjson.null}, nil, 1e15}))",
+          R"([1,0.1,"a\/\n\u0001",{},{"a":null},null,1e+15])"},
+         {R"(return cjson.decode('{"a": [1e2, "\\u00e9\\ud83d\\ude00", true]}').a)",
+          "*3 :100 é😀 :1"},
+         {"cjson.decode('[1,]')", "-Expected value but found T_ARR_END at character 4"},
+         {"cjson.decode('\"\\\\ud800\"')", "-invalid unicode escape code at character 2"},
+         {"cjson.encode({[100]=1})", "-excessively sparse array"},
+         {"cjson.encode_invalid_numbers('null') return cjson.encode(0/0)", "null"},
+         {"cjson.encode(0/0)", "-must not be NaN or Inf"}});
 }
 
 TEST(lua, binary_formats_match_cmsgpack_and_struct) {
@@ -186,10 +186,11 @@ TEST(sandbox, a_garbage_collection_in_the_hook_keeps_the_frame_of_the_running_fu
   for (int i = 1; i < 190; ++i) {
     locals += ", v" + std::to_string(i);
   }
-  check({{"for round = 1, 20 do local s, kept = ('x'):rep(2e4), {} "
-          "local function f(i) table.insert(kept, s:sub(i)) local " +
-              locals + " end for i = 1, 2000 do f(i) end end return 1",
-          ":1"}});
+  check(
+      {{"for round = 1, 20 do local s, kept = ('x'):rep(2e4), {} "
+        "local function f(i) table.insert(kept, s:sub(i)) local " +
+            locals + " end for i = 1, 2000 do f(i) end end return 1",
+        ":1"}});
 }
 
 TEST(sandbox, every_long_running_operation_can_be_killed_and_is_undone) {

@@ -91,7 +91,7 @@ struct AuditTail {
 };
 
 Result<AuditTail> read_tail(int file, const std::string& path) {
-  struct stat file_stat {};
+  struct stat file_stat{};
   if (file < 0 || ::fstat(file, &file_stat) != 0) {
     return file_error(path);
   }

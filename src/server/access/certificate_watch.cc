@@ -42,7 +42,7 @@ void CertificateWatch::retry_later(Instant now) { retry_at_ = now + kCertificate
 std::string CertificateWatch::fingerprint() const {
   std::string text;
   for (const std::string& path : paths_) {
-    struct stat file {};
+    struct stat file{};
     if (::stat(path.c_str(), &file) == 0) {
       text += std::to_string(file.st_ino) + " " + std::to_string(file.st_size) + " " +
               std::to_string(file.st_ctim.tv_sec) + " " + std::to_string(file.st_ctim.tv_nsec);

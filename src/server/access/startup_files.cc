@@ -27,7 +27,7 @@ Result<std::string> read_root_token(const std::string& path) {
     return Status(Code::kInvalidArgument, "access.root_token_file: " + path + " " + what);
   };
   std::ifstream file(path);
-  struct stat file_stat {};
+  struct stat file_stat{};
   if (!file || ::stat(path.c_str(), &file_stat) != 0) {
     return make_error("cannot be read");
   }

@@ -77,7 +77,7 @@ class TrafficHistory {
 
   struct ChartSeries {
     state::ServiceId service;
-    uint32_t TrafficPoint::*value;
+    uint32_t TrafficPoint::* value;
   };
 
   void end_minute();

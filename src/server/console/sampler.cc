@@ -150,7 +150,7 @@ namespace {
 
 // Returns the row whose `member` is `value`, appending one if there is none.
 template <class Row, class Value>
-Row& find_or_add_row(std::vector<Row>& rows, Value Row::*member, Value value) {
+Row& find_or_add_row(std::vector<Row>& rows, Value Row::* member, Value value) {
   const auto found =
       std::find_if(rows.begin(), rows.end(), [&](const Row& row) { return row.*member == value; });
   if (found != rows.end()) {

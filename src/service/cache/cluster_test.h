@@ -157,9 +157,7 @@ class FakeStore final : public BackingStore {
     const Status status = admit(request.group, request.fencing_token);
     const bool is_found = status.ok() && found != values.end();
     run([status, is_found, value = is_found ? found->second : "",
-         done = std::move(done)]() mutable {
-      done(status, {is_found, value});
-    });
+         done = std::move(done)]() mutable { done(status, {is_found, value}); });
   }
   void save(const StoreRequest& request, const Value& value, SaveCallback done) override {
     run([this, group = request.group, token = request.fencing_token, key = std::string(request.key),

@@ -98,7 +98,7 @@ struct PartitionBatch {
 // the member that `list` points to.
 template <class V, class Item, class ChoosePartition>
 [[nodiscard]] std::vector<PartitionBatch<V>> split(const V& base_command,
-                                                   std::vector<Item> V::*list,
+                                                   std::vector<Item> V::* list,
                                                    const std::vector<Item>& items,
                                                    ChoosePartition choose_partition) {
   std::vector<PartitionBatch<V>> batches;

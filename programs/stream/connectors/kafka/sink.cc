@@ -241,10 +241,9 @@ class KafkaSink final : public Sink {
   // Commits a transaction in the background.
   void commit_in_background(TransactionalProducer& producer, std::string records, uint64_t end) {
     ASSERT(!pending_commit_.valid(), "transactions are committed one after the other");
-    pending_commit_ =
-        std::async(std::launch::async, [&producer, end, records = std::move(records)] {
-          return producer.put({records, end});
-        });
+    pending_commit_ = std::async(
+        std::launch::async,
+        [&producer, end, records = std::move(records)] { return producer.put({records, end}); });
   }
 
   Status await_pending_commit() {
