@@ -12,6 +12,7 @@ NAME is throughput. DELIVERY is at_least_once (the default), exactly_once or exa
 With a RUNNER such as flink=http://127.0.0.1:8083, the job runs in Apache Flink with a parallelism
 of 4. Its windows then need at least 4 partitions, all with records.
 """
+
 import datetime
 import sys
 
@@ -55,8 +56,10 @@ def tables_of(brokers, source, target, delivery="at_least_once"):
     5 ms, and Nagle's algorithm by up to 40 ms."""
     settings = "socket.nagle.disable=true"
     kafka = {"connector": "kafka", "brokers": brokers}
-    return ({**kafka, "topic": source, "settings": settings},
-            {**kafka, "topic": target, "delivery": delivery, "settings": f"linger.ms=0;{settings}"})
+    return (
+        {**kafka, "topic": source, "settings": settings},
+        {**kafka, "topic": target, "delivery": delivery, "settings": f"linger.ms=0;{settings}"},
+    )
 
 
 def submit(job, nodes, runner=None):

@@ -6,6 +6,7 @@
 The script starts a cluster and a `quorate worker`, and submits tasks through the coordinator's
 routes. It also plays a worker of the framework, which gets the task that has no command.
 """
+
 import json
 import time
 
@@ -18,9 +19,17 @@ def submit_tasks(cluster):
     # The tests wait for a file, so that none can end before the leader is killed.
     test = f"until [ -e '{cluster.folder}/killed' ]; do sleep 0.05; done"
     for number in range(1, COMMANDS + 1):
-        cluster.call(1, "/api/tasks", {
-            "task_id": f"test-{number}", "type": "test", "command": test, "priority": number,
-            "requirements": {"hardware": ["linux"]}})
+        cluster.call(
+            1,
+            "/api/tasks",
+            {
+                "task_id": f"test-{number}",
+                "type": "test",
+                "command": test,
+                "priority": number,
+                "requirements": {"hardware": ["linux"]},
+            },
+        )
     cluster.call(1, "/api/tasks", {"task_id": "bert", "type": "benchmark", "batch_size": 8})
     print(f"Submitted {COMMANDS} tests with a command, and a benchmark without one.")
 
@@ -36,8 +45,9 @@ def run_benchmark(cluster, node):
 def main(cluster):
     submit_tasks(cluster)
     cluster.start("worker", "worker", "--name", "shell-1", "--cpu", "1")
-    [first] = wait_for("a test to start",
-                       lambda: cluster.call(1, "/api/tasks?status=running")["tasks"])
+    [first] = wait_for(
+        "a test to start", lambda: cluster.call(1, "/api/tasks?status=running")["tasks"]
+    )
     print(f"The quorate worker shell-1 runs {first['task_id']}, which has the highest priority.")
 
     leader = cluster.leader_for("/v1/runs/tasks")
@@ -45,8 +55,10 @@ def main(cluster):
     cluster.kill(f"node {leader}")
     killed_at = time.monotonic()
     pending = cluster.call(node, "/statistics")["tasks_pending"]
-    print(f"Killed node {leader}, the coordinator's leader. After "
-          f"{time.monotonic() - killed_at:.1f} s, node {node} reports {pending} pending tasks.")
+    print(
+        f"Killed node {leader}, the coordinator's leader. After "
+        f"{time.monotonic() - killed_at:.1f} s, node {node} reports {pending} pending tasks."
+    )
     (cluster.folder / "killed").touch()
 
     run_benchmark(cluster, node)

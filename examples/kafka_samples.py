@@ -6,6 +6,7 @@
 
 Small stream jobs on this machine write and read the topics, so no Kafka client is needed.
 """
+
 import json
 import sys
 import tempfile
@@ -20,17 +21,40 @@ BEFORE = NOW - 60_000
 # Each example has its output topic, the number of results, and the messages of each input topic.
 SAMPLES = {
     "simple_pipeline": ("output-data", 2, {"input-data": ["hello", "world"]}),
-    "word_count": ("word-count-output", 1, {"input-text": [
-        "tea tea tea", "Tea tea tea cake", "end"]}),
-    "windowed_aggregation": ("sensor-aggregates", 3, {"sensor-data": [
-        {"sensor_id": "roof", "temperature": 20, "timestamp": BEFORE},
-        {"sensor_id": "roof", "temperature": 23, "timestamp": BEFORE},
-        {"sensor_id": "cellar", "temperature": 9, "timestamp": NOW}]}),
-    "stateful_deduplication": ("unique-events", 2, {"user-events": [
-        {"user_id": "ada", "event_id": event} for event in ("login", "login", "purchase")]}),
-    "stream_join": ("click-attribution", 1, {
-        "ad-impressions": [{"ad_id": "tea", "timestamp": NOW - 2000}],
-        "ad-clicks": [{"user_id": "ada", "ad_id": "tea", "timestamp": NOW}]})}
+    "word_count": (
+        "word-count-output",
+        1,
+        {"input-text": ["tea tea tea", "Tea tea tea cake", "end"]},
+    ),
+    "windowed_aggregation": (
+        "sensor-aggregates",
+        3,
+        {
+            "sensor-data": [
+                {"sensor_id": "roof", "temperature": 20, "timestamp": BEFORE},
+                {"sensor_id": "roof", "temperature": 23, "timestamp": BEFORE},
+                {"sensor_id": "cellar", "temperature": 9, "timestamp": NOW},
+            ]
+        },
+    ),
+    "stateful_deduplication": (
+        "unique-events",
+        2,
+        {
+            "user-events": [
+                {"user_id": "ada", "event_id": event} for event in ("login", "login", "purchase")
+            ]
+        },
+    ),
+    "stream_join": (
+        "click-attribution",
+        1,
+        {
+            "ad-impressions": [{"ad_id": "tea", "timestamp": NOW - 2000}],
+            "ad-clicks": [{"user_id": "ada", "ad_id": "tea", "timestamp": NOW}],
+        },
+    ),
+}
 
 
 def send(brokers, topic, messages):
@@ -41,16 +65,25 @@ def send(brokers, topic, messages):
             sent = NOW if number == len(messages) else BEFORE
             print(json.dumps({"text": text, "sent": sent}), file=file, flush=True)
         job = streams.Job("send")
-        rows = job.source("messages", {"text": str, "sent": int}, connector="file", path=file.name,
-                          format="json")
-        rows.sink(topic, connector="kafka", brokers=brokers, delivery="at_least_once",
-                  format="text", value="text", timestamp="epoch_ms(sent)")
+        rows = job.source(
+            "messages", {"text": str, "sent": int}, connector="file", path=file.name, format="json"
+        )
+        rows.sink(
+            topic,
+            connector="kafka",
+            brokers=brokers,
+            delivery="at_least_once",
+            format="text",
+            value="text",
+            timestamp="epoch_ms(sent)",
+        )
         job.run()
 
 
 def read(brokers, topic):
-    rows = streams.Job("read").source(topic, {"text": str}, connector="kafka", brokers=brokers,
-                                      format="text", stop="latest")
+    rows = streams.Job("read").source(
+        topic, {"text": str}, connector="kafka", brokers=brokers, format="text", stop="latest"
+    )
     try:
         return [row["text"] for row in rows.collect()]
     except streams.JobFailed as error:

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A temporary cluster of three nodes, for the examples that kill a node or a worker."""
+
 import json
 import os
 import pathlib
@@ -44,11 +45,25 @@ class LocalCluster:
         peers = ",".join(f"{node}={self.host}:910{node}" for node in NODES)
         try:
             for node in NODES:
-                self._spawn(f"node {node}", {}, "server", "--node", node, "--cluster-nodes", peers,
-                            "--data", self.folder / str(node), "--storage-segment-bytes", "1MiB",
-                            "--http-listen", self.address(node),
-                            "--resp-listen", self.redis_address(node),
-                            "--raft-listen", f"{self.host}:910{node}")
+                self._spawn(
+                    f"node {node}",
+                    {},
+                    "server",
+                    "--node",
+                    node,
+                    "--cluster-nodes",
+                    peers,
+                    "--data",
+                    self.folder / str(node),
+                    "--storage-segment-bytes",
+                    "1MiB",
+                    "--http-listen",
+                    self.address(node),
+                    "--resp-listen",
+                    self.redis_address(node),
+                    "--raft-listen",
+                    f"{self.host}:910{node}",
+                )
             wait_for("the nodes to start", lambda: all(map(self._is_ready, NODES)))
         except BaseException:
             self.__exit__()
@@ -69,8 +84,11 @@ class LocalCluster:
 
     def start(self, name, *arguments):
         """Runs a quorate command in the background, as a client of this cluster."""
-        variables = {"PATH": os.environ["PATH"], "HOME": str(self.folder),
-                     "QUORATE_NODES": ",".join(map(self.address, NODES))}
+        variables = {
+            "PATH": os.environ["PATH"],
+            "HOME": str(self.folder),
+            "QUORATE_NODES": ",".join(map(self.address, NODES)),
+        }
         self._spawn(name, variables, *arguments)
 
     def kill(self, name):
@@ -98,11 +116,12 @@ class LocalCluster:
             sys.exit((self.folder / f"node {node}.log").read_text())
         try:
             self._open(node, "/readyz").close()
-        except (urllib.error.URLError, ConnectionError):
+        except urllib.error.URLError, ConnectionError:
             return False
         return True
 
     def _spawn(self, name, variables, *arguments):
         with open(self.folder / f"{name}.log", "wb") as log:
             self._processes[name] = subprocess.Popen(
-                [QUORATE, *map(str, arguments)], env=variables, stdout=log, stderr=log)
+                [QUORATE, *map(str, arguments)], env=variables, stdout=log, stderr=log
+            )

@@ -6,6 +6,7 @@
 
 The weights are the request counts of that system's report. With PAUSE=0, the users never pause.
 """
+
 import os
 import random
 import uuid
@@ -34,8 +35,13 @@ class Client(FastHttpUser):
 
     @task(422)
     def produce(self):
-        self.client.post("/queue/produce", json={"queue_name": f"queue-{random.randrange(QUEUES)}",
-                                                 "message": {"sender": self.owner}})
+        self.client.post(
+            "/queue/produce",
+            json={
+                "queue_name": f"queue-{random.randrange(QUEUES)}",
+                "message": {"sender": self.owner},
+            },
+        )
 
     @task(119)
     def consume(self):
@@ -43,8 +49,9 @@ class Client(FastHttpUser):
 
     @task(78)
     def put(self):
-        self.client.post("/cache", json={"key": f"key-{random.randrange(KEYS)}",
-                                         "value": {"writer": self.owner}})
+        self.client.post(
+            "/cache", json={"key": f"key-{random.randrange(KEYS)}", "value": {"writer": self.owner}}
+        )
 
     @task(747)
     def get(self):

@@ -6,6 +6,7 @@
 The script starts a cluster, and walks one key through the MESI states. With a pause of 3 seconds,
 the console shows each step too. Then it kills a node while a lock is held and a queue has messages.
 """
+
 import sys
 import time
 
@@ -30,16 +31,25 @@ class Walk:
 
     def __init__(self, cluster, pause):
         self.pause = pause
-        self.caches = {node: quorate.Cache(REGION, [cluster.address(node)], timeout=60)
-                       for node in NODES}
+        self.caches = {
+            node: quorate.Cache(REGION, [cluster.address(node)], timeout=60) for node in NODES
+        }
         self.caches[1].configure(write_back="1h")
         self.caches[1].put(KEY, "old")
         leader = next(node for node, state in self.states().items() if state == "M")
         self.order = [leader, *(node for node in NODES if node != leader)]
 
     def states(self):
-        return {n["node"]: "M" if n["modified"] else "E" if n["exclusive"] else
-                "S" if n["shared"] else "I" for n in self.caches[1].stats()["nodes"]}
+        return {
+            n["node"]: "M"
+            if n["modified"]
+            else "E"
+            if n["exclusive"]
+            else "S"
+            if n["shared"]
+            else "I"
+            for n in self.caches[1].stats()["nodes"]
+        }
 
     def show(self, step, in_report):
         states = self.states()
@@ -76,8 +86,11 @@ class Walk:
 
 def survive_a_crash(cluster):
     def acquire(node, client):
-        return cluster.call(node, "/api/lock/acquire", {
-            "resource_id": "printer", "client_id": client, "lock_type": "exclusive", "timeout": 0})
+        return cluster.call(
+            node,
+            "/api/lock/acquire",
+            {"resource_id": "printer", "client_id": client, "lock_type": "exclusive", "timeout": 0},
+        )
 
     assert acquire(1, "ada")["success"]
     for number in range(MESSAGES):

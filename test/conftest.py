@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Fixtures for all tests, and how the gate differs from the soak (docs/internals/testing.md)."""
+
 import os
 import pathlib
 import random
@@ -21,13 +22,37 @@ pytest.register_assert_rewrite("backups", "flink_site", "redis_data", "stream_cl
 LONG = os.environ.get("QUORATE_LONG") == "1"
 # Each pytest-xdist process runs one file at a time. The slowest files start first, so that none of
 # them is still running when the other processes are idle.
-LONGEST = ("test_long_commands", "test_guide", "test_runner_plain", "test_runner_session",
-           "test_benches", "test_stream_failures", "test_stream_jobs", "test_locks_failures",
-           "test_archive", "test_membership", "test_zones", "test_partitions", "test_outages",
-           "test_fleet", "test_runner_pytest", "test_cache_backings", "test_workers", "test_queues",
-           "test_tasks", "test_cache", "test_redis", "test_restarts", "test_stream_cluster",
-           "test_processes", "test_python_examples", "test_stream_edits", "test_stream_python",
-           "test_stream_random", "test_stream_steps")
+LONGEST = (
+    "test_long_commands",
+    "test_guide",
+    "test_runner_plain",
+    "test_runner_session",
+    "test_benches",
+    "test_stream_failures",
+    "test_stream_jobs",
+    "test_locks_failures",
+    "test_archive",
+    "test_membership",
+    "test_zones",
+    "test_partitions",
+    "test_outages",
+    "test_fleet",
+    "test_runner_pytest",
+    "test_cache_backings",
+    "test_workers",
+    "test_queues",
+    "test_tasks",
+    "test_cache",
+    "test_redis",
+    "test_restarts",
+    "test_stream_cluster",
+    "test_processes",
+    "test_python_examples",
+    "test_stream_edits",
+    "test_stream_python",
+    "test_stream_random",
+    "test_stream_steps",
+)
 # By default, a new node fills two 64 MiB log segments with zeros. That reduces latency, which the
 # gate does not measure, and is costly for the 700 nodes that it starts.
 GATE_SETTINGS = {"storage.segment_bytes": "1MiB"}
@@ -42,11 +67,15 @@ HANGS_AFTER = 600
 UNSUPPORTED = "unsupported here:"
 # A test that tries to start one of these programs is skipped if it is missing.
 OPTIONAL_PROGRAMS = ("curl", "redis-cli", "redis-benchmark", "redis-server", "zsh")
-ASAN_OPTIONS = ":".join([
-    "verify_asan_link_order=0",  # allows the library that machine.py preloads
-    "handle_abort=1",  # GCC's UBSan writes only to stderr, so it aborts, and this reports the stack
-    "detect_leaks=0",  # would double the time of each command; the unit tests look for leaks
-    "quarantine_size_mb=32", "malloc_context_size=8"])  # dozens of nodes run at once
+ASAN_OPTIONS = ":".join(
+    [
+        "verify_asan_link_order=0",  # allows the library that machine.py preloads
+        "handle_abort=1",  # GCC's UBSan writes only to stderr, so it aborts, and this reports the stack
+        "detect_leaks=0",  # would double the time of each command; the unit tests look for leaks
+        "quarantine_size_mb=32",
+        "malloc_context_size=8",
+    ]
+)  # dozens of nodes run at once
 
 
 def is_gate(config):
@@ -98,11 +127,13 @@ def sanitizer_reports():
 @pytest.fixture
 def own_network():
     """The words that run a command in its own network namespace, where it may use fixed ports."""
-    wrap = ["unshare", "--net", "--", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"]
+    wrap = ["unshare", "--net", "--", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
     probe = subprocess.run([*wrap, "true"], capture_output=True, timeout=30, check=False)
     if probe.returncode != 0:
-        pytest.skip(f"{UNSUPPORTED} cannot create a network namespace (root can): "
-                    + probe.stderr.decode().strip())
+        pytest.skip(
+            f"{UNSUPPORTED} cannot create a network namespace (root can): "
+            + probe.stderr.decode().strip()
+        )
     return wrap
 
 
@@ -123,6 +154,7 @@ def pytest_runtest_protocol(item):
     def watch():
         while not ended.wait(HANGS_AFTER):  # repeat, since the teardown may hang too
             signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+
     signal.signal(signal.SIGUSR1, lambda *_: pytest.fail(f"it has not ended in {HANGS_AFTER} s"))
     threading.Thread(target=watch, daemon=True).start()
     try:
@@ -186,8 +218,10 @@ def directory(request):
 def keep(request):
     """A function to call with a cluster at the end of a test. If the test failed, the cluster's
     logs are printed."""
+
     def at_end(cluster):
         cluster.keeps = request.node.failed
+
     return at_end
 
 

@@ -5,6 +5,7 @@ Two builds must not use one folder at the same time, so each takes a lock. A bac
 low priority and could hold that lock for very long. It therefore stops when another build is
 waiting, and resumes afterwards.
 """
+
 import argparse
 import fcntl
 import functools
@@ -80,8 +81,14 @@ class Turn:
 
 def lines_of(command, turn):
     """Yields the output of a command line by line, and None while it is silent."""
-    process = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                               stderr=subprocess.STDOUT, env={**os.environ, "NINJA_STATUS": MARK})
+    process = subprocess.Popen(
+        command,
+        cwd=ROOT,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        env={**os.environ, "NINJA_STATUS": MARK},
+    )
     rest = b""
     try:
         while not turn.must_yield():
@@ -138,8 +145,11 @@ def read_source(path):
     """Returns the size of a file, and the project files that it includes."""
     text = path.read_text(errors="replace") if path.is_file() else ""
     places = (path.parent, ROOT / "src", ROOT / "clients/cpp", ROOT)
-    candidates = [place / name for name in re.findall(r'^#include "(.*)"', text, re.MULTILINE)
-                  for place in places]
+    candidates = [
+        place / name
+        for name in re.findall(r'^#include "(.*)"', text, re.MULTILINE)
+        for place in places
+    ]
     return len(text), [found.resolve() for found in candidates if found.is_file()]
 
 
@@ -149,8 +159,9 @@ def cost_of(source):
         new = set(read_source(pending.pop())[1]) - seen
         seen |= new
         pending += new
-    return OBJECT_BYTES + sum(read_source(path)[0] * (SOURCE_WEIGHT if path.suffix == ".cc" else 1)
-                              for path in seen)
+    return OBJECT_BYTES + sum(
+        read_source(path)[0] * (SOURCE_WEIGHT if path.suffix == ".cc" else 1) for path in seen
+    )
 
 
 def plan(folder, targets, turn):
@@ -160,9 +171,11 @@ def plan(folder, targets, turn):
     lines = quietly(["ninja", "-C", folder, "-f", "plan.ninja", "-n", *targets], turn)
     rules = (folder / "build.ninja").read_text()
     sources = dict(re.findall(r"^build (\S+): CXX_COMPILER\S* (\S+)", rules, re.MULTILINE))
-    return {line: cost_of(folder / sources.get(line.split()[-1], ""))
-            + BOOST_BYTES * ("boost" in line)
-            for line in lines if line.startswith(MARK + "Building")}
+    return {
+        line: cost_of(folder / sources.get(line.split()[-1], "")) + BOOST_BYTES * ("boost" in line)
+        for line in lines
+        if line.startswith(MARK + "Building")
+    }
 
 
 class Progress:
@@ -180,8 +193,10 @@ class Progress:
 
     def text(self, now):
         share = 1 - sum(self.pending.values()) / self.total
-        text = (f"dev: building {self.title}: {share:.0%} "
-                f"({self.count - len(self.pending)} of {self.count})")
+        text = (
+            f"dev: building {self.title}: {share:.0%} "
+            f"({self.count - len(self.pending)} of {self.count})"
+        )
         if self.speed and share < 0.5:
             left = sum(self.pending.values()) / self.speed
         elif share >= 0.03 and self.pending and now - self.begin >= 5:
@@ -220,8 +235,12 @@ def build(arguments):
         configure(folder, arguments.duckdb and os.path.abspath(arguments.duckdb), turn)
         speed_file = folder / "dev.speed"
         speed = float(speed_file.read_text() or 0) if speed_file.exists() else None
-        progress = Progress(" ".join(arguments.targets), plan(folder, arguments.targets, turn),
-                            time.monotonic(), speed)
+        progress = Progress(
+            " ".join(arguments.targets),
+            plan(folder, arguments.targets, turn),
+            time.monotonic(),
+            speed,
+        )
         try:
             command = ["ninja", "-C", folder, "-j", arguments.jobs, *arguments.targets]
             for line in lines_of(command, turn):

@@ -5,6 +5,7 @@
 The unit tests of programs/sim run one seed of every plan, so the simulator counts too. It fails if
 a folder that the layer table calls pure is below 90 %, or if src/resp as a whole is below 80 %.
 """
+
 import argparse
 import collections
 import concurrent.futures
@@ -25,19 +26,26 @@ TEST_CODE = re.compile(r"_test\.(cc|h)$|testing\.h$|^src/testing/")
 
 def lines_of_object(notes):
     """Returns (file, line, was executed) for the lines of our code in one object."""
-    report = subprocess.run(["gcov", "--json-format", "--stdout", notes], cwd=BUILD, check=True,
-                            capture_output=True).stdout
-    files = ((os.path.relpath(BUILD / file["file"], ROOT), file["lines"])
-             for file in json.loads(report)["files"])
-    return [(name, line["line_number"], line["count"] != 0) for name, lines in files
-            if name.startswith(("src/", "programs/", "clients/")) and not TEST_CODE.search(name)
-            for line in lines]
+    report = subprocess.run(
+        ["gcov", "--json-format", "--stdout", notes], cwd=BUILD, check=True, capture_output=True
+    ).stdout
+    files = (
+        (os.path.relpath(BUILD / file["file"], ROOT), file["lines"])
+        for file in json.loads(report)["files"]
+    )
+    return [
+        (name, line["line_number"], line["count"] != 0)
+        for name, lines in files
+        if name.startswith(("src/", "programs/", "clients/")) and not TEST_CODE.search(name)
+        for line in lines
+    ]
 
 
 def executed_lines():
     """A header line appears in many objects. It counts as executed if any of them executed it."""
-    objects = subprocess.run(["ninja", "-C", BUILD, "-t", "targets", "all"], check=True, text=True,
-                             capture_output=True).stdout
+    objects = subprocess.run(
+        ["ninja", "-C", BUILD, "-t", "targets", "all"], check=True, text=True, capture_output=True
+    ).stdout
     notes = [BUILD / f"{name}.gcno" for name in re.findall(r"^(\S+)\.o: CXX_COMP", objects, re.M)]
     files = collections.defaultdict(dict)
     with concurrent.futures.ProcessPoolExecutor() as pool:
@@ -73,8 +81,11 @@ def print_missed(files, pattern):
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev coverage", description=__doc__)
-    parser.add_argument("--missed", metavar="FOLDER",
-                        help="instead, list the lines of this folder that the last run has missed")
+    parser.add_argument(
+        "--missed",
+        metavar="FOLDER",
+        help="instead, list the lines of this folder that the last run has missed",
+    )
     options = parser.parse_args()
     files = executed_lines()
     if not any(any(lines.values()) for lines in files.values()):
@@ -91,8 +102,12 @@ def main():
         print(f"{folder:28}{len(lines):7}  {percent:6} %{'  pure' * pure}")
         if pure and percent < PURE_PERCENT_MIN:
             too_low.append(f"{folder} is below {PURE_PERCENT_MIN} %")
-    resp = [hit for name, lines in files.items() if name.startswith("src/resp/")
-            for hit in lines.values()]
+    resp = [
+        hit
+        for name, lines in files.items()
+        if name.startswith("src/resp/")
+        for hit in lines.values()
+    ]
     percent = 100 * sum(resp) // max(len(resp), 1)
     print(f"{'resp with its subfolders':28}{len(resp):7}  {percent:6} %")
     if percent < RESP_PERCENT_MIN:

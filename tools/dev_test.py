@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests ./dev and its tools in a small repository. Ninja is real; the other programs are stubs."""
+
 import os
 import pathlib
 import re
@@ -13,9 +14,20 @@ import unittest
 import build
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-COPIED = ("dev", ".ci/run", "CMakePresets.json", "tools/packages.txt", "tools/build.py",
-          "tools/soak.py", "tools/summary.py", "tools/pending", "tools/tidy/layers.py",
-          "tools/tidy/tree.py", "docs/internals/layers.md", "test/quick.txt")
+COPIED = (
+    "dev",
+    ".ci/run",
+    "CMakePresets.json",
+    "tools/packages.txt",
+    "tools/build.py",
+    "tools/soak.py",
+    "tools/summary.py",
+    "tools/pending",
+    "tools/tidy/layers.py",
+    "tools/tidy/tree.py",
+    "docs/internals/layers.md",
+    "test/quick.txt",
+)
 TIMEOUT = 120  # seconds; only a test that fails waits that long
 
 # A target X waits while the file X.hold exists, and fails if X.broken exists.
@@ -101,20 +113,31 @@ class Tree(unittest.TestCase):
             shutil.copy(ROOT / name, self.root / name)
         for name, text in PROGRAMS.items():
             self.script(name, text)
-        for name in ("calls", "missing", "test/requirements.txt", "build/venv/requirements",
-                     "build/venv-locust/requirements", "web/package-lock.json"):
+        for name in (
+            "calls",
+            "missing",
+            "test/requirements.txt",
+            "build/venv/requirements",
+            "build/venv-locust/requirements",
+            "web/package-lock.json",
+        ):
             self.write(name)
         self.write("rules", NINJA)
         self.write("quorate.xml", PASSED)
         self.write("pytest.xml", PASSED)
         self.git("init", "-q")
         self.git("commit", "-q", "--allow-empty", "-m", "begin")
-        self.environment = {"PATH": f"{self.root}/bin:{os.environ['PATH']}", "TREE": self.root,
-                            "HOME": self.root, "QUORATE_JOBS": "2"}
+        self.environment = {
+            "PATH": f"{self.root}/bin:{os.environ['PATH']}",
+            "TREE": self.root,
+            "HOME": self.root,
+            "QUORATE_JOBS": "2",
+        }
 
     def git(self, *words):
-        subprocess.run(["git", "-c", "user.name=a", "-c", "user.email=a@b", *words], cwd=self.root,
-                       check=True)
+        subprocess.run(
+            ["git", "-c", "user.name=a", "-c", "user.email=a@b", *words], cwd=self.root, check=True
+        )
 
     def write(self, name, text=""):
         (self.root / name).parent.mkdir(parents=True, exist_ok=True)
@@ -131,24 +154,40 @@ class Tree(unittest.TestCase):
         """Replaces PATH by a folder that has all its programs except these."""
         folder = self.root / "fewer"
         folder.mkdir()
-        found = {path.name: path for place in reversed(self.environment["PATH"].split(":"))
-                 for path in pathlib.Path(place).glob("*")}
+        found = {
+            path.name: path
+            for place in reversed(self.environment["PATH"].split(":"))
+            for path in pathlib.Path(place).glob("*")
+        }
         for name in found.keys() - programs:
             (folder / name).symlink_to(found[name])
         self.environment["PATH"] = str(folder)
 
     def call(self, *words):
-        done = subprocess.run(words, cwd=self.root, env=self.environment, stdout=subprocess.PIPE,
-                              stderr=subprocess.STDOUT, text=True, check=False, timeout=TIMEOUT)
+        done = subprocess.run(
+            words,
+            cwd=self.root,
+            env=self.environment,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            check=False,
+            timeout=TIMEOUT,
+        )
         return done.returncode, done.stdout
 
     def start(self, log, *words):
         """Starts a command as a terminal would: in a process group that an interrupt can stop."""
         with open(self.root / log, "w") as output:
             process = subprocess.Popen(
-                words, cwd=self.root, env=self.environment, stdout=output, stderr=output,
+                words,
+                cwd=self.root,
+                env=self.environment,
+                stdout=output,
+                stderr=output,
                 start_new_session=True,
-                preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL))
+                preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+            )
         self.addCleanup(process.wait)
         self.addCleanup(process.terminate)
         return process
@@ -248,10 +287,15 @@ class Build(Tree):
     def test_build_reconfigures_only_after_a_change_and_keeps_duckdb(self):
         for words in ([], [], ["stream"], []):
             self.assertEqual(self.call("./dev", "build", *words)[0], 0)
-        self.assertEqual(self.read("calls").splitlines(), [
-            "cmake --preset release -DQUORATE_DUCKDB=", "built quorate",
-            f"cmake --preset release -DQUORATE_DUCKDB={self.root}/programs",
-            "built quorate-stream"])
+        self.assertEqual(
+            self.read("calls").splitlines(),
+            [
+                "cmake --preset release -DQUORATE_DUCKDB=",
+                "built quorate",
+                f"cmake --preset release -DQUORATE_DUCKDB={self.root}/programs",
+                "built quorate-stream",
+            ],
+        )
 
     def test_build_shows_the_errors_of_the_compiler(self):
         self.write("quorate.broken")
@@ -273,8 +317,9 @@ class Build(Tree):
         small = build.MARK + "small"
         progress = build.Progress("quorate", {small: 1, "large": 9}, now=0)
         progress.take(small, now=10)
-        self.assertEqual(progress.text(now=10),
-                         "dev: building quorate: 10% (1 of 2), about 90 s left")
+        self.assertEqual(
+            progress.text(now=10), "dev: building quorate: 10% (1 of 2), about 90 s left"
+        )
         self.assertIn("about 80 s left", progress.text(now=20))
 
     def test_the_speed_of_an_earlier_build_gives_an_estimate_at_once(self):
@@ -286,8 +331,10 @@ class Up(Tree):
     def test_the_other_programs_are_built_after_the_cluster_has_started(self):
         self.start("up", "./dev", "up")
         self.wait(lambda: "quorate-bench is ready" in self.read("up"))
-        self.assertRegex(self.read("calls"),
-                         "(?s)quorate-dev dev --nodes 3.*built quorate\n.*built quorate-stream")
+        self.assertRegex(
+            self.read("calls"),
+            "(?s)quorate-dev dev --nodes 3.*built quorate\n.*built quorate-stream",
+        )
 
     def test_an_existing_quorate_runs_the_cluster(self):
         self.assertEqual(self.call("./dev", "build")[0], 0)
@@ -385,9 +432,18 @@ class Gate(Tree):
         self.write("quorate-sim.out", "FAILED seed 7 plan locks: two holders\n")
         self.script("bin/npm", 'mkdir -p node_modules; [ "$1" != run ]')
         code, output = self.call("./dev", "test", "--all")
-        self.assertEqual((code, output.splitlines()[-4:]), (1, [
-            "FAILED unit: a.bad", "FAILED web", "FAILED simulator: seed 7 plan locks: two holders",
-            "4 passed, 3 failed"]))
+        self.assertEqual(
+            (code, output.splitlines()[-4:]),
+            (
+                1,
+                [
+                    "FAILED unit: a.bad",
+                    "FAILED web",
+                    "FAILED simulator: seed 7 plan locks: two holders",
+                    "4 passed, 3 failed",
+                ],
+            ),
+        )
         self.assertEqual(self.read("calls").count("quorate test ctest"), 1)
         self.assertIn("quorate-sim --gate --first 1 ", self.read("calls"))
 
@@ -412,8 +468,9 @@ class Gate(Tree):
     def test_no_test_runs_after_a_failed_build(self):
         self.write("quorate-sim.broken")
         code, output = self.call("./dev", "test", "--all")
-        self.assertEqual((code, output.splitlines()[-2:]),
-                         (1, ["FAILED build", "0 passed, 1 failed"]))
+        self.assertEqual(
+            (code, output.splitlines()[-2:]), (1, ["FAILED build", "0 passed, 1 failed"])
+        )
 
     def test_the_clean_clone_has_the_same_path_each_time_and_is_removed(self):
         self.script("dev", 'echo "$0"')
@@ -428,17 +485,26 @@ class Soak(Tree):
     SOAK = ("python3", "tools/soak.py")
 
     def test_soak_prints_how_to_repeat_each_failure(self):
-        self.script("dev", """case "$1" in
+        self.script(
+            "dev",
+            """case "$1" in
             sim) echo "FAILED seed 7 plan locks: two holders" ;;
             pytest) echo "FAILED test/test_a.py::test_b[c d] - assert 0" ;;
             test) echo "1/9 Test  #3: raft.log.a ....***Failed  0.1 sec"
                   echo "2/9 Test  #4: raft.log.b ....***Skipped 0.1 sec" ;;
-            esac; exit 1""")
+            esac; exit 1""",
+        )
         code, output = self.call(*self.SOAK, "sim", "black-box", "asan", "alone")
         lines = output.partition("==== soak")[2].splitlines()
-        self.assertEqual([line.partition("repeat: ")[2] for line in lines if "repeat" in line], [
-            "./dev sim --seed 7 --plan locks", "./dev pytest --soak 'test/test_a.py::test_b[c d]'",
-            "./dev test --preset asan raft.log.a", "./dev build alone"])
+        self.assertEqual(
+            [line.partition("repeat: ")[2] for line in lines if "repeat" in line],
+            [
+                "./dev sim --seed 7 --plan locks",
+                "./dev pytest --soak 'test/test_a.py::test_b[c d]'",
+                "./dev test --preset asan raft.log.a",
+                "./dev build alone",
+            ],
+        )
         self.assertEqual((code, lines[-1]), (1, "0 passed, 4 failed, 0 unfinished, 0 not reached"))
 
     def test_soak_continues_with_fresh_seeds(self):

@@ -5,6 +5,7 @@ The pages link to each other and to source files across the whole tree. Zensical
 copy of every page that README.md leads to, and of the files that they link to, at their usual
 paths. The navigation follows the index page of each section. web/site has the styles and the test.
 """
+
 import json
 import math
 import os
@@ -39,18 +40,36 @@ SECTIONS = {
 STYLES, SCRIPT, ICON = "web/site/site.css", "web/site/site.js", "web/src/icon.svg"
 THEME = {
     "font": False,  # fonts would be loaded from another host
-    "logo": ICON, "favicon": ICON,
-    "features": ["content.code.copy", "navigation.footer", "navigation.sections", "navigation.tabs",
-                 "search.highlight"],
-    "palette": [{"media": "(prefers-color-scheme: light)", "scheme": "default",
-                 "toggle": {"icon": "lucide/sun", "name": "Switch to dark mode"}},
-                {"media": "(prefers-color-scheme: dark)", "scheme": "slate",
-                 "toggle": {"icon": "lucide/moon", "name": "Switch to light mode"}}],
+    "logo": ICON,
+    "favicon": ICON,
+    "features": [
+        "content.code.copy",
+        "navigation.footer",
+        "navigation.sections",
+        "navigation.tabs",
+        "search.highlight",
+    ],
+    "palette": [
+        {
+            "media": "(prefers-color-scheme: light)",
+            "scheme": "default",
+            "toggle": {"icon": "lucide/sun", "name": "Switch to dark mode"},
+        },
+        {
+            "media": "(prefers-color-scheme: dark)",
+            "scheme": "slate",
+            "toggle": {"icon": "lucide/moon", "name": "Switch to light mode"},
+        },
+    ],
 }
 # Only what GitHub renders too. The anchors of headings must also be the same as there.
-EXTENSIONS = ["sane_lists", "tables", "pymdownx.superfences",
-              {"pymdownx.highlight": {"pygments_lang_class": True}},
-              {"toc": {"permalink": True, "slugify": {"kwds": {"case": "lower"}}}}]
+EXTENSIONS = [
+    "sane_lists",
+    "tables",
+    "pymdownx.superfences",
+    {"pymdownx.highlight": {"pygments_lang_class": True}},
+    {"toc": {"permalink": True, "slugify": {"kwds": {"case": "lower"}}}},
+]
 
 
 def target_of(page, link):
@@ -81,8 +100,9 @@ def place_of(path):
     """Returns the path in the site. Browsers display a source file only if it is served as text."""
     if path.suffix in (".md", ".png", ".svg", ".json"):
         return pathlib.Path(MOVED.get(str(path), path))
-    return pathlib.Path(*(part.lstrip(".") for part in path.parts[:-1]),
-                        f"{path.name.lstrip('.')}.txt")
+    return pathlib.Path(
+        *(part.lstrip(".") for part in path.parts[:-1]), f"{path.name.lstrip('.')}.txt"
+    )
 
 
 def list_indent(text):
@@ -103,15 +123,19 @@ def converted_prose(page, prose):
 def converted(page):
     parts = parts_of(page)
     parts[::2] = [converted_prose(page, prose) for prose in parts[::2]]
-    parts[1::2] = [f"\n{textwrap.indent(textwrap.dedent(code), list_indent(code))}\n"
-                   for code in parts[1::2]]
+    parts[1::2] = [
+        f"\n{textwrap.indent(textwrap.dedent(code), list_indent(code))}\n" for code in parts[1::2]
+    ]
     return "".join(parts)
 
 
 def copy_reachable_files(folder):
     waiting = [pathlib.Path("README.md")]
-    waiting += [pathlib.Path(page) for pages in SECTIONS.values()
-                for page in ([pages] if isinstance(pages, str) else pages)]
+    waiting += [
+        pathlib.Path(page)
+        for pages in SECTIONS.values()
+        for page in ([pages] if isinstance(pages, str) else pages)
+    ]
     while waiting:
         path = waiting.pop()
         copy = folder / place_of(path)
@@ -138,8 +162,11 @@ def entries_of(index):
     entries, listed = [entry_of(index)], {index}
     pieces = re.split(r"^## (.+)", "".join(parts_of(index)[::2]), flags=re.M)
     for heading, prose in zip([None, *pieces[1::2]], pieces[::2]):
-        pages = [page for page in dict.fromkeys(links_of(index, prose))
-                 if page.suffix == ".md" and page.parent == index.parent and page not in listed]
+        pages = [
+            page
+            for page in dict.fromkeys(links_of(index, prose))
+            if page.suffix == ".md" and page.parent == index.parent and page not in listed
+        ]
         listed.update(pages)
         group = list(map(entry_of, pages))
         entries += [{heading: group}] if heading and group else group
@@ -147,21 +174,38 @@ def entries_of(index):
 
 
 def navigation():
-    return [{title: entries_of(pathlib.Path(pages)) if isinstance(pages, str)
-             else [entry_of(pathlib.Path(page)) for page in pages]}
-            for title, pages in SECTIONS.items()]
+    return [
+        {
+            title: entries_of(pathlib.Path(pages))
+            if isinstance(pages, str)
+            else [entry_of(pathlib.Path(page)) for page in pages]
+        }
+        for title, pages in SECTIONS.items()
+    ]
 
 
 def main(site):
     with tempfile.TemporaryDirectory() as work:
         copy_reachable_files(pathlib.Path(work, "pages"))
         config = pathlib.Path(work, "mkdocs.yml")
-        config.write_text(json.dumps({
-            "site_name": "Quorate", "docs_dir": "pages", "site_dir": "site", "nav": navigation(),
-            "use_directory_urls": False, "theme": THEME, "markdown_extensions": EXTENSIONS,
-            "extra_css": [STYLES], "extra_javascript": [SCRIPT]}))
-        status = subprocess.call([sys.executable, "-m", "zensical", "build", "--strict", "-f",
-                                  config])
+        config.write_text(
+            json.dumps(
+                {
+                    "site_name": "Quorate",
+                    "docs_dir": "pages",
+                    "site_dir": "site",
+                    "nav": navigation(),
+                    "use_directory_urls": False,
+                    "theme": THEME,
+                    "markdown_extensions": EXTENSIONS,
+                    "extra_css": [STYLES],
+                    "extra_javascript": [SCRIPT],
+                }
+            )
+        )
+        status = subprocess.call(
+            [sys.executable, "-m", "zensical", "build", "--strict", "-f", config]
+        )
         if status == 0:
             shutil.rmtree(site, ignore_errors=True)
             shutil.move(pathlib.Path(work, "site"), site)

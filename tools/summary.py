@@ -4,6 +4,7 @@
 FOLDER/steps has a line "RESULT SECONDS NAME" for each step. A step may leave a JUnit report in
 NAME.xml, or its output in NAME.log. A step without a report counts as one test.
 """
+
 import pathlib
 import re
 import sys
@@ -18,12 +19,17 @@ def read_report(path):
     tests = {"passed": [], "failed": [], "skipped": []}
     try:
         cases = list(ElementTree.parse(path).iter("testcase"))
-    except (OSError, ElementTree.ParseError):
+    except OSError, ElementTree.ParseError:
         cases = []
     for case in cases:
         tags = {child.tag for child in case}
-        outcome = ("failed" if tags & {"failure", "error"} else
-                   "skipped" if "skipped" in tags else "passed")
+        outcome = (
+            "failed"
+            if tags & {"failure", "error"}
+            else "skipped"
+            if "skipped" in tags
+            else "passed"
+        )
         name = f"{case.get('classname', '')}.{case.get('name')}"
         tests[outcome].append(name.removeprefix("tests.").lstrip("."))
     return tests

@@ -6,6 +6,7 @@ The node runs under callgrind, which counts user-space instructions, so other lo
 the results. One client sends one request at a time. The run fails if a result is more than 5 %
 above its value in bench/cost/cost.json.
 """
+
 import argparse
 import collections
 import http.client
@@ -31,16 +32,32 @@ ROUNDS = 3  # the minimum is reported, since timers and snapshots only add work
 VALUE = "v" * 100
 BULK_KEYS = 500
 PIPELINE = 16
-ALLOCATORS = {"malloc", "calloc", "realloc", "aligned_alloc", "posix_memalign",
-              "operator new", "operator new[]"}  # jemalloc's operators do not call malloc
+ALLOCATORS = {
+    "malloc",
+    "calloc",
+    "realloc",
+    "aligned_alloc",
+    "posix_memalign",
+    "operator new",
+    "operator new[]",
+}  # jemalloc's operators do not call malloc
 # These functions run periodically, so a slower machine would count more calls per request.
-PERIODIC = ["quorate::server::Console::publish*", "quorate::server::Console::sample*",
-            "quorate::server::NodeRuntime::watch*", "quorate::node::Node::tick*"]
+PERIODIC = [
+    "quorate::server::Console::publish*",
+    "quorate::server::Console::sample*",
+    "quorate::server::NodeRuntime::watch*",
+    "quorate::node::Node::tick*",
+]
 # Each timer costs a loop iteration. These settings make heartbeats rare, and let the node finish
 # preparing the next log segment early.
-SETTINGS = {"storage.engine": "plain", "storage.segment_bytes": "4MiB",
-            "consensus.election_timeout_min": "4s", "consensus.election_timeout_max": "5s",
-            "consensus.heartbeat_interval": "500ms", "consensus.lease": "3s"}
+SETTINGS = {
+    "storage.engine": "plain",
+    "storage.segment_bytes": "4MiB",
+    "consensus.election_timeout_min": "4s",
+    "consensus.election_timeout_max": "5s",
+    "consensus.heartbeat_interval": "500ms",
+    "consensus.lease": "3s",
+}
 # A request costs fewer instructions if it arrives before the node sleeps. This pause makes the node
 # sleep every time.
 PAUSE = 0.001
@@ -56,8 +73,10 @@ class Requests:
     def call(self, method, path, body):
         """Sends headers and body in one write, so that the node always needs exactly one read."""
         text = body if body is VALUE else json.dumps(body)
-        self.http.sendall(f"{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept-Encoding: "
-                          f"identity\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
+        self.http.sendall(
+            f"{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept-Encoding: "
+            f"identity\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode()
+        )
         with http.client.HTTPResponse(self.http) as response:
             response.begin()
             assert response.status < 300, response.read()
@@ -138,22 +157,27 @@ def read_profile(path):
     are therefore counted as executions of the first instruction of an allocator.
     """
     text = path.read_text(errors="replace")
-    entries = {address for name, address in
-               re.findall(r"^cfn=([^(\n]+).*\ncalls=\d+ (\w+)", text, re.MULTILINE)
-               if name in ALLOCATORS}
+    entries = {
+        address
+        for name, address in re.findall(r"^cfn=([^(\n]+).*\ncalls=\d+ (\w+)", text, re.MULTILINE)
+        if name in ALLOCATORS
+    }
     allocations = 0
     for name, body in re.findall(r"^fn=([^(\n]+).*\n((?:.+\n)*)", text, re.MULTILINE):
         if name in ALLOCATORS:
             own = re.findall(r"^(0x\w+) (\d+)$", re.sub(r"calls=.*\n.*\n", "", body), re.MULTILINE)
             allocations += sum(int(count) for address, count in own if address in entries)
-    return {"instructions": int(re.search(r"^(?:summary|totals): (\d+)", text, re.MULTILINE)[1]),
-            "allocations": allocations}
+    return {
+        "instructions": int(re.search(r"^(?:summary|totals): (\d+)", text, re.MULTILINE)[1]),
+        "allocations": allocations,
+    }
 
 
 def measure(node, requests, name, folder):
     def control(*arguments):
-        subprocess.run(["vgdb", f"--pid={node.process.pid}", *arguments], check=True,
-                       capture_output=True)
+        subprocess.run(
+            ["vgdb", f"--pid={node.process.pid}", *arguments], check=True, capture_output=True
+        )
 
     row, send, rounds = ROWS[name], getattr(requests, name), []
     for first in range(0, (1 + ROUNDS) * row.requests, row.requests):
@@ -165,17 +189,26 @@ def measure(node, requests, name, folder):
         (profile,) = folder.glob("profile.*")
         rounds.append(read_profile(profile))
         profile.rename(folder / f"{name}.callgrind")
-    return {figure: round(min(each[figure] for each in rounds[1:]) / row.requests / row.parts, 1)
-            for figure in rounds[0]}
+    return {
+        figure: round(min(each[figure] for each in rounds[1:]) / row.requests / row.parts, 1)
+        for figure in rounds[0]
+    }
 
 
 def measure_all(names, folder):
     with Cluster(folder / "cluster", 1, SETTINGS) as cluster:
         node = cluster.nodes[1]
-        node.wrapper = ["valgrind", "--tool=callgrind", "--compress-strings=no",
-                        "--compress-pos=no", "--dump-instr=yes", "--dump-line=no",
-                        *(f"--toggle-collect={name}" for name in PERIODIC),
-                        "--collect-atstart=yes", f"--callgrind-out-file={folder}/profile"]
+        node.wrapper = [
+            "valgrind",
+            "--tool=callgrind",
+            "--compress-strings=no",
+            "--compress-pos=no",
+            "--dump-instr=yes",
+            "--dump-line=no",
+            *(f"--toggle-collect={name}" for name in PERIODIC),
+            "--collect-atstart=yes",
+            f"--callgrind-out-file={folder}/profile",
+        ]
         cluster.start()
         requests = Requests(node)
         return {name: measure(node, requests, name, folder) for name in names}
@@ -199,16 +232,22 @@ def report(figures, committed):
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench cost", description=__doc__)
-    parser.add_argument("--write", action="store_true",
-                        help="store the results in bench/cost/cost.json")
+    parser.add_argument(
+        "--write", action="store_true", help="store the results in bench/cost/cost.json"
+    )
     parser.add_argument("--without", default="", metavar="ROW,ROW", help=", ".join(ROWS))
-    parser.add_argument("--profiles", type=pathlib.Path, metavar="FOLDER",
-                        help="save each row's profile in FOLDER, for callgrind_annotate")
+    parser.add_argument(
+        "--profiles",
+        type=pathlib.Path,
+        metavar="FOLDER",
+        help="save each row's profile in FOLDER, for callgrind_annotate",
+    )
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as scratch:
         folder = (options.profiles or pathlib.Path(scratch)).resolve()
-        figures = measure_all([name for name in ROWS if name not in options.without.split(",")],
-                              folder)
+        figures = measure_all(
+            [name for name in ROWS if name not in options.without.split(",")], folder
+        )
     machines = json.loads(COMMITTED.read_text())
     grown = report(figures, machines.get(platform.machine(), {}))
     if options.write:

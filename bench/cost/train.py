@@ -4,6 +4,7 @@
 
 It uses each service on one node and on three. A node writes its profile when it exits.
 """
+
 import pathlib
 import subprocess
 import tempfile
@@ -43,8 +44,22 @@ def train(cluster):
     for node in [cluster.leader(), *cluster.followers()[:1]]:
         for depth in (["-n", "5000"], ["-n", "10000", "-P", "16"]):
             for load in LOADS:
-                subprocess.run(["redis-benchmark", "-p", str(node.resp), "-r", str(KEYS), "-d",
-                                "100", "-q", *depth, *load], check=True, stdout=subprocess.DEVNULL)
+                subprocess.run(
+                    [
+                        "redis-benchmark",
+                        "-p",
+                        str(node.resp),
+                        "-r",
+                        str(KEYS),
+                        "-d",
+                        "100",
+                        "-q",
+                        *depth,
+                        *load,
+                    ],
+                    check=True,
+                    stdout=subprocess.DEVNULL,
+                )
         drain_queue(connect(node.resp))
     requests = Requests(cluster.nodes[1])
     for name, row in ROWS.items():
@@ -54,8 +69,10 @@ def train(cluster):
 
 def main():
     for count in (1, 3):
-        with tempfile.TemporaryDirectory() as folder, \
-                Cluster(pathlib.Path(folder), count, {"cluster.partitions": 1}) as nodes:
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            Cluster(pathlib.Path(folder), count, {"cluster.partitions": 1}) as nodes,
+        ):
             train(nodes.start())
             assert [node.stop() for node in nodes.running()] == [0] * count
 

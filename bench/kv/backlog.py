@@ -12,6 +12,7 @@ as large, with the default settings for spilling.
 
 Every job has a checksum, and results are not kept. The disk needs 25 GB of free space.
 """
+
 import argparse
 import contextlib
 import multiprocessing
@@ -56,7 +57,7 @@ def connect(node):
 
 def job(number):
     begin = number * 7_919 % (MIB - JOB_BYTES)
-    return b"%08d" % number + NOISE[begin:begin + JOB_BYTES - 8]
+    return b"%08d" % number + NOISE[begin : begin + JOB_BYTES - 8]
 
 
 def push(client, count):
@@ -105,8 +106,10 @@ class Bench:
         folder = self.directory / name
         folder.mkdir()
         environment = {"WITHOUT_FORK": "1", "WITHOUT_RESULTS": "1", "BATCH": "100"}
-        with self.cluster() as cluster, \
-                Program(FRAMEWORKS[name](), folder, **environment) as program:
+        with (
+            self.cluster() as cluster,
+            Program(FRAMEWORKS[name](), folder, **environment) as program,
+        ):
             nodes = list(cluster.start().nodes.values())
             ports = [node.resp for node in nodes]
             program.start("fill", ports).wait()
@@ -123,8 +126,10 @@ class Bench:
             missing = jobs - runs.keys()
             # RQ does not queue a job again whose worker has lost its connection.
             stored = len(connect(nodes[0]).keys("rq:job:*"))
-            report(f"{name}: jobs lost or damaged in a drain with {KILLS} kills",
-                   max(0, len(missing) - stored) + runs["damaged"])
+            report(
+                f"{name}: jobs lost or damaged in a drain with {KILLS} kills",
+                max(0, len(missing) - stored) + runs["damaged"],
+            )
             if stored:
                 report(f"{name}: jobs that are stored, but have not run", min(stored, len(missing)))
 
@@ -155,6 +160,7 @@ class Bench:
                 for process in processes():
                     with contextlib.suppress(OSError, TypeError, AttributeError):  # it has ended
                         peak[0] = max(peak[0], heap_bytes(process.pid))
+
         watcher = threading.Thread(target=watch, daemon=True)
         watcher.start()
         yield
@@ -169,12 +175,16 @@ class Bench:
 
             def servers():
                 return [node.process for node in nodes.values()]
+
             with self.reporting_heap("a fill", servers):
                 push(connect(nodes[1]), self.count)
             with self.reporting_heap("a snapshot and a backup", servers):
                 self.take_snapshot(cluster)
-                subprocess.run([BINARY, "backup", backup, "--node", f"127.0.0.1:{nodes[1].http}"],
-                               check=True, capture_output=True)
+                subprocess.run(
+                    [BINARY, "backup", backup, "--node", f"127.0.0.1:{nodes[1].http}"],
+                    check=True,
+                    capture_output=True,
+                )
             for phase in ("a replay", "a transfer"):
                 node = cluster.followers()[0]
                 node.kill()
@@ -183,13 +193,17 @@ class Bench:
                 with self.reporting_heap(phase, servers):
                     node.start()
                     cluster.wait_healthy(WITHIN)
-                report(f"CPU seconds of {phase} for each GB",
-                       f"{cpu_seconds(node.process) / (self.count * JOB_BYTES / 1e9):.1f}")
+                report(
+                    f"CPU seconds of {phase} for each GB",
+                    f"{cpu_seconds(node.process) / (self.count * JOB_BYTES / 1e9):.1f}",
+                )
         with self.cluster(1) as cluster:
             node = cluster.start().nodes[1]
-            restore = subprocess.Popen([BINARY, "restore", backup, "--node",
-                                        f"127.0.0.1:{node.http}"], stdout=subprocess.DEVNULL,
-                                       stderr=subprocess.DEVNULL)
+            restore = subprocess.Popen(
+                [BINARY, "restore", backup, "--node", f"127.0.0.1:{node.http}"],
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+            )
             with self.reporting_heap("a restore", lambda: [node.process, restore]):
                 assert restore.wait() == 0
             drain(connect(node), self.count)
@@ -198,13 +212,16 @@ class Bench:
     @staticmethod
     def take_snapshot(cluster):
         """Lets the log grow until every node has taken a snapshot."""
+
         def counts():
-            return [metric(node, "quorate_node_snapshots_taken_total")
-                    for node in cluster.running()]
+            return [
+                metric(node, "quorate_node_snapshots_taken_total") for node in cluster.running()
+            ]
+
         client, before = connect(cluster.leader()), counts()
         while any(now == then for now, then in zip(counts(), before)):
             for _ in range(16):
-                client.set("ballast", NOISE[:MIB // 4])
+                client.set("ballast", NOISE[: MIB // 4])
         client.delete("ballast")
 
     def cpu(self):
@@ -217,8 +234,10 @@ class Bench:
                 drain(client, self.count)
                 cluster.wait_healthy(WITHIN)
                 seconds.append(sum(cpu_seconds(node.process) for node in cluster.running()))
-        report("CPU time to fill and drain, against the same in memory",
-               f"{seconds[0] / seconds[1]:.2f} ({seconds[0]:.1f} s, {seconds[1]:.1f} s)")
+        report(
+            "CPU time to fill and drain, against the same in memory",
+            f"{seconds[0] / seconds[1]:.2f} ({seconds[0]:.1f} s, {seconds[1]:.1f} s)",
+        )
 
     @staticmethod
     @contextlib.contextmanager
@@ -226,6 +245,7 @@ class Bench:
         def blocking_reads():
             time.sleep(0.2)  # for the next update of the metrics
             return metric(node, "quorate_state_blocking_reads_total")
+
         drop_page_cache(node)
         before = blocking_reads()
         yield
@@ -234,8 +254,10 @@ class Bench:
     def reads(self):
         folder, count = self.directory / "reads", 5_000
         folder.mkdir()
-        with self.cluster(1) as cluster, \
-                Program(FRAMEWORKS["sidekiq"](), folder, BATCH="100") as program:
+        with (
+            self.cluster(1) as cluster,
+            Program(FRAMEWORKS["sidekiq"](), folder, BATCH="100") as program,
+        ):
             node = cluster.start().nodes[1]
             client = connect(node)
             self.set_strings(client, count)
@@ -272,19 +294,21 @@ class Bench:
                 client.expireat(f"expiring{number}", expires_at)
             client.rpush("list", *map(job, range(4_000)))
             client.config_set("maxmemory", 8 * MIB)
-            wait(lambda: all(spilled_bytes(node) > 15 * MIB for node in cluster.running()),
-                 "the values have not spilled")
+            wait(
+                lambda: all(spilled_bytes(node) > 15 * MIB for node in cluster.running()),
+                "the values have not spilled",
+            )
             client.config_set("maxmemory", 0)
             for machine in machines:
                 machine.make_cold_reads_take(0.001)
             elections = changes_of_leaders(cluster)
             script = "for n = 2000, 3999 do assert(redis.call('get', 'key' .. n)) end"
             for name, action in {
-                    "MGET": lambda: all(client.mget(keys)),
-                    "LREM": lambda: client.lrem("list", 0, "missing") == 0,
-                    "a script": lambda: client.eval(script, 0) is None,
-                    "a snapshot": lambda: self.take_snapshot(cluster) or True,
-                    "mass expiry": lambda: wait(lambda: client.dbsize() == 4_001, "no expiry"),
+                "MGET": lambda: all(client.mget(keys)),
+                "LREM": lambda: client.lrem("list", 0, "missing") == 0,
+                "a script": lambda: client.eval(script, 0) is None,
+                "a snapshot": lambda: self.take_snapshot(cluster) or True,
+                "mass expiry": lambda: wait(lambda: client.dbsize() == 4_001, "no expiry"),
             }.items():
                 self.report_stall(cluster, leader, name, action)
             report("elections with the slow disk", changes_of_leaders(cluster) - elections)
@@ -302,20 +326,35 @@ class Bench:
         stop.set()
         pinger.join()
         reads = metric(node, "quorate_state_blocking_reads_total") - before
-        report(f"longest turn with 1 ms for each read, in {name}",
-               f"{longest.value * 1_000:.0f} ms ({reads} blocking reads)")
+        report(
+            f"longest turn with 1 ms for each read, in {name}",
+            f"{longest.value * 1_000:.0f} ms ({reads} blocking reads)",
+        )
 
 
 def main():
     parts = *LIBRARIES, "heap", "cpu", "reads", "stalls"
-    parser = argparse.ArgumentParser(prog="./dev bench backlog", description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench backlog",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("--only", nargs="+", choices=parts, default=parts, metavar="PART")
-    parser.add_argument("--quick", dest="memory", action="store_const", const=24, default=128,
-                        help="use a memory limit of 24 MiB, which says nothing about the heap")
-    parser.add_argument("--cgroup", type=pathlib.Path, metavar="DIRECTORY",
-                        help="run each node in a child of this memory control group, which allows "
-                             "it twice its memory limit")
+    parser.add_argument(
+        "--quick",
+        dest="memory",
+        action="store_const",
+        const=24,
+        default=128,
+        help="use a memory limit of 24 MiB, which says nothing about the heap",
+    )
+    parser.add_argument(
+        "--cgroup",
+        type=pathlib.Path,
+        metavar="DIRECTORY",
+        help="run each node in a child of this memory control group, which allows "
+        "it twice its memory limit",
+    )
     parser.add_argument("--dir", type=pathlib.Path, default=ROOT / "build/bench-data")
     options = parser.parse_args()
     options.dir.mkdir(parents=True, exist_ok=True)

@@ -5,6 +5,7 @@
 Without options, it compares one node with Redis on a million keys of mixed types. The other modes
 write a numbered sequence of values meanwhile, and check every key after the restore.
 """
+
 import argparse
 import contextlib
 import os
@@ -29,8 +30,9 @@ BATCH = 100
 
 def quorate(node, *words):
     """Runs a quorate subcommand, and returns its CPU time in seconds."""
-    process = subprocess.Popen([BINARY, *map(str, words), "--node", f"127.0.0.1:{node.http}"],
-                               stdout=sys.stderr)
+    process = subprocess.Popen(
+        [BINARY, *map(str, words), "--node", f"127.0.0.1:{node.http}"], stdout=sys.stderr
+    )
     _, status, usage = os.wait4(process.pid, 0)
     if status != 0:
         raise SystemExit(f"bench: quorate {words[0]} failed")
@@ -45,7 +47,7 @@ class Sequence:
 
     def value(self, number):
         begin = number * 7_919 % (len(NOISE) - self.value_bytes)
-        return b"%016d" % number + NOISE[begin:begin + self.value_bytes - 16]
+        return b"%016d" % number + NOISE[begin : begin + self.value_bytes - 16]
 
     def write(self, port, is_over, per_second=None):
         first, begun = self.acknowledged, time.monotonic()
@@ -53,8 +55,9 @@ class Sequence:
         with socket.create_connection(("127.0.0.1", port)) as link, link.makefile("rb") as replies:
             while not is_over():
                 numbers = range(self.acknowledged, self.acknowledged + BATCH)
-                link.sendall(b"".join(head % (n % self.keys) + self.value(n) + b"\r\n"
-                                      for n in numbers))
+                link.sendall(
+                    b"".join(head % (n % self.keys) + self.value(n) + b"\r\n" for n in numbers)
+                )
                 if (said := replies.read(5 * BATCH)) != b"+OK\r\n" * BATCH:
                     os._exit(print(f"bench: a write failed: {said[:200]}") or 1)
                 self.acknowledged += BATCH
@@ -83,8 +86,10 @@ class Sequence:
                 assert value == self.value(numbers[-1]), numbers[-1]
         count = max(numbers) + 1
         assert count >= at_least, f"{at_least - count} acknowledged writes are missing"
-        assert all(number == count - 1 - (count - 1 - key) % self.keys
-                   for key, number in enumerate(numbers)), "the keys are not from one moment"
+        assert all(
+            number == count - 1 - (count - 1 - key) % self.keys
+            for key, number in enumerate(numbers)
+        ), "the keys are not from one moment"
         print(f"all {self.keys} keys are as they were after write {count}")
 
 
@@ -109,8 +114,10 @@ def compare_with_redis(count, folder):
         peer.kill()
         peer.start()
         wait(lambda: connect(peer.resp).dbsize() == count, "keys are missing")
-        rows = [("processor seconds of a backup", backup, save, 1.5),
-                ("processor seconds of a restore", restore, cpu_seconds(peer.process), 2)]
+        rows = [
+            ("processor seconds of a backup", backup, save, 1.5),
+            ("processor seconds of a restore", restore, cpu_seconds(peer.process), 2),
+        ]
         print(f"{'':34}{'Quorate':>9}{'Redis':>9}{'ratio':>7}{'limit':>7}")
         for name, ours, theirs, limit in rows:
             print(f"{name:34}{ours:9.2f}{theirs:9.2f}{ours / theirs:7.2f}{limit:7}", flush=True)
@@ -126,10 +133,14 @@ def compare_with_redis(count, folder):
                 rates[name][0] += sequence.acknowledged - first
                 rates[name][1] += time.monotonic() - begun
         during, before = (writes / seconds for writes, seconds in rates.values())
-        print(f"writes of 1 KB a second: {during:.0f} during a backup, {before:.0f} without; "
-              f"ratio {during / before:.2f}, at least 0.7")
-        return all(ours / theirs <= limit for _, ours, theirs, limit in rows) and \
-            during / before >= 0.7
+        print(
+            f"writes of 1 KB a second: {during:.0f} during a backup, {before:.0f} without; "
+            f"ratio {during / before:.2f}, at least 0.7"
+        )
+        return (
+            all(ours / theirs <= limit for _, ours, theirs, limit in rows)
+            and during / before >= 0.7
+        )
 
 
 def restore_and_check(folder, backup, sequence, at_least, settings):
@@ -143,8 +154,10 @@ def restore_and_check(folder, backup, sequence, at_least, settings):
 def large(gigabytes, folder):
     settings = {"cluster.partitions": 1, "memory.state_max": f"{int(gigabytes * 1_500)}MiB"}
     sequence = Sequence(int(gigabytes * 1e9 / 4_000), 4_000)
-    with tempfile.TemporaryDirectory(dir=folder) as place, \
-            Cluster(pathlib.Path(place), count=1, settings=settings) as source:
+    with (
+        tempfile.TemporaryDirectory(dir=folder) as place,
+        Cluster(pathlib.Path(place), count=1, settings=settings) as source,
+    ):
         node = source.start().nodes[1]
         assert connect(node.resp).ping()
         sequence.write(node.resp, lambda: sequence.acknowledged >= sequence.keys)
@@ -153,8 +166,10 @@ def large(gigabytes, folder):
             at_least, begun = sequence.acknowledged, time.monotonic()
             quorate(node, "backup", folder / "large.qb")
             seconds = time.monotonic() - begun
-        print(f"the backup took {seconds:.0f} s, with "
-              f"{(sequence.acknowledged - at_least) * 4e-3 / seconds:.1f} MB of writes a second")
+        print(
+            f"the backup took {seconds:.0f} s, with "
+            f"{(sequence.acknowledged - at_least) * 4e-3 / seconds:.1f} MB of writes a second"
+        )
     restore_and_check(folder, folder / "large.qb", sequence, at_least, settings)
 
 
@@ -198,8 +213,11 @@ def stopped_archiver(seconds, folder):
             time.sleep(seconds)
             at_least, begun = sequence.acknowledged, time.monotonic()
             quorate(node, "backup", "follow", archive, "--once")  # fails after a gap
-            print(f"the archiver copied the {(at_least - first) / 1e6:.2f} GB of {seconds:.0f} s "
-                  f"in {time.monotonic() - begun:.0f} s", flush=True)
+            print(
+                f"the archiver copied the {(at_least - first) / 1e6:.2f} GB of {seconds:.0f} s "
+                f"in {time.monotonic() - begun:.0f} s",
+                flush=True,
+            )
     assert len(list(archive.glob("base-*"))) == 1
     restore_and_check(folder, archive, sequence, at_least, settings)
 
@@ -207,10 +225,18 @@ def stopped_archiver(seconds, folder):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--quick", action="store_true", help="use a tenth of the keys")
-    parser.add_argument("--gigabytes", type=float, metavar="N",
-                        help="back up and restore N GB; needs 2.5 times as much memory")
-    parser.add_argument("--stop-archiver", type=float, metavar="SECONDS",
-                        help="stop an archiver for this long, under 5 MB of writes a second")
+    parser.add_argument(
+        "--gigabytes",
+        type=float,
+        metavar="N",
+        help="back up and restore N GB; needs 2.5 times as much memory",
+    )
+    parser.add_argument(
+        "--stop-archiver",
+        type=float,
+        metavar="SECONDS",
+        help="stop an archiver for this long, under 5 MB of writes a second",
+    )
     parser.add_argument("--under-writes", action="store_true", help=under_writes.__doc__)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:

@@ -10,6 +10,7 @@ A case is a template for a request. These names in it are replaced:
     {size}     the number of elements or bytes  {text}    a string of that size
     {serial}   the number of the request        {place}   the longitude and latitude of {member}
 """
+
 import dataclasses
 import functools
 import hashlib
@@ -44,6 +45,7 @@ def by_success(_):
 class Case:
     """Only `request` is measured. With `before` and `after`, it must leave the value's size as it
     was. Those two may have several commands, separated by semicolons."""
+
     request: str
     after: str = ""
     before: str = ""
@@ -65,6 +67,7 @@ blocking = functools.partial(Case, blocks=True, compare=in_any_order)
 @dataclasses.dataclass(frozen=True)
 class Kind:
     """A kind of value. `add` and then `element` for each element make the command that fills it."""
+
     name: str
     add: str
     element: str
@@ -84,8 +87,14 @@ def text(size):
 
 def element_names(at):
     """The places form a grid with a distance of about 1 km."""
-    return {"at": at, "end": at + 9, "member": f"member:{at:06}", "new": f"member:{at:06}+",
-            "id": f"{at + 1}-1", "place": f"{10 + at % 300 / 100:.2f} {10 + at // 300 / 100:.2f}"}
+    return {
+        "at": at,
+        "end": at + 9,
+        "member": f"member:{at:06}",
+        "new": f"member:{at:06}+",
+        "id": f"{at + 1}-1",
+        "place": f"{10 + at % 300 / 100:.2f} {10 + at // 300 / 100:.2f}",
+    }
 
 
 def each(names, arguments, make=Case, container="", **options):
@@ -109,8 +118,13 @@ STRINGS = [
     *ANY_TYPE,
     *each("PEXPIRE EXPIREAT", "{key} 4{serial:09}", after="PERSIST {key}"),
     Case("PEXPIREAT {key} 4{serial:012}", "PERSIST {key}"),
-    *each("TTL PTTL EXPIRETIME PEXPIRETIME", "{key}", before="EXPIRE {key} 9000",
-          after="PERSIST {key}", compare=by_length),
+    *each(
+        "TTL PTTL EXPIRETIME PEXPIRETIME",
+        "{key}",
+        before="EXPIRE {key} 9000",
+        after="PERSIST {key}",
+        compare=by_length,
+    ),
     Case("OBJECT REFCOUNT {key}"),
     *each("GET MGET", "{key}", whole),
     *each("SET GETSET MSET", "{key} {text}", whole),
@@ -173,8 +187,13 @@ HASHES = [
     Case(f"HGETEX {{key}} EX 9000 {FIELD}", HPERSIST),
     Case(f"HSETEX {{key}} EX 9000 {FIELD} 1", HPERSIST),
     Case(HPERSIST, before=HEXPIRE),
-    *each("HTTL HPTTL HEXPIRETIME HPEXPIRETIME", f"{{key}} {FIELD}", before=HEXPIRE,
-          after=HPERSIST, compare=by_length),
+    *each(
+        "HTTL HPTTL HEXPIRETIME HPEXPIRETIME",
+        f"{{key}} {FIELD}",
+        before=HEXPIRE,
+        after=HPERSIST,
+        compare=by_length,
+    ),
 ]
 
 LPUSH, RPUSH = "LPUSH {key} {new}", "RPUSH {key} {new}"
@@ -317,9 +336,15 @@ KINDS = [
     Kind("sorted set", "ZADD {key}", "{at} {member}", "ZCARD {key}", SORTED_SETS),
     Kind("sorted set", "ZADD {key}", "0 {member}", "ZCARD {key}", EQUAL_SCORES),
     Kind("geo", "GEOADD {key}", "{place} {member}", "ZCARD {key}", PLACES),
-    Kind("stream", "XADD {key}", "{id} field {member}", "XLEN {key}", STREAMS,
-         elements_per_command=1,
-         finish="XGROUP CREATE {key} busy 0; XREADGROUP GROUP busy reader STREAMS {key} >"),
+    Kind(
+        "stream",
+        "XADD {key}",
+        "{id} field {member}",
+        "XLEN {key}",
+        STREAMS,
+        elements_per_command=1,
+        finish="XGROUP CREATE {key} busy 0; XREADGROUP GROUP busy reader STREAMS {key} >",
+    ),
 ]
 # The first three only modify another command. The others are errors with the default settings.
 UNMEASURED = {"FENCE", "ONCE", "READ", "OBJECT FREQ", "OBJECT IDLETIME"}
@@ -329,34 +354,57 @@ UNMEASURED |= {"DELEX", "DIGEST", "XACKDEL", "XDELEX", "CLIENT MAINT_NOTIFICATIO
 
 SCRIPT = "return(redis.call('get',KEYS[1]))"
 SHA = hashlib.sha1(SCRIPT.encode()).hexdigest()
-LIBRARY = ("#!lua\\sname=bench\\nredis.register_function{{function_name='f',flags={{'no-writes'}},"
-           "callback=function(keys)return(redis.call('get',keys[1]))end}}")
+LIBRARY = (
+    "#!lua\\sname=bench\\nredis.register_function{{function_name='f',flags={{'no-writes'}},"
+    "callback=function(keys)return(redis.call('get',keys[1]))end}}"
+)
 LOAD_LIBRARY = f"FUNCTION LOAD REPLACE {LIBRARY}"
 # The commands of connections, Pub/Sub, scripts and transactions. Only their latency is measured. A
 # request may be a sequence of commands, and must leave its connection as it was. In a word, \\s
 # stands for a space and \\n for a newline.
-OTHERS = Kind("string", RESET, "", "", [
-    Case("PING"), Case("ECHO hello"), Case("SELECT 0"), Case("HELLO 2"), Case("RESET"),
-    Case("AUTH default any"),
-    *each("ID GETNAME INFO LIST GETREDIR TRACKINGINFO UNPAUSE", "", container="CLIENT"),
-    Case("CLIENT SETNAME bench"), Case("CLIENT SETINFO lib-name bench"), Case("CLIENT REPLY ON"),
-    Case("CLIENT NO-EVICT OFF"), Case("CLIENT NO-TOUCH OFF"), Case("CLIENT PAUSE 0"),
-    Case("CLIENT KILL ID 1{serial:09}"), Case("CLIENT UNBLOCK 1{serial:09}"),
-    Case("CLIENT TRACKING ON OPTIN; CLIENT CACHING YES; CLIENT TRACKING OFF"),
-    *(Case(f"{kind}SUBSCRIBE {{target}}; {kind}UNSUBSCRIBE {{target}}") for kind in ("", "P", "S")),
-    *each("PUBLISH SPUBLISH", "{target} hello"),
-    *each("CHANNELS SHARDCHANNELS NUMSUB SHARDNUMSUB", "{target}", container="PUBSUB"),
-    Case("PUBSUB NUMPAT"),
-    Case("MULTI; SET {key} {text}; GET {key}; EXEC"),
-    Case("MULTI; SET {key} {text}; DISCARD"),
-    Case("WATCH {key}; UNWATCH"),
-    *each("EVAL EVAL_RO", f"{SCRIPT} 1 {{key}}"),
-    *each("EVALSHA EVALSHA_RO", f"{SHA} 1 {{key}}", before=f"SCRIPT LOAD {SCRIPT}"),
-    Case(f"SCRIPT LOAD {SCRIPT}"), Case(f"SCRIPT EXISTS {SHA}"), Case("SCRIPT FLUSH"),
-    *each("FCALL FCALL_RO", "f 1 {key}", before=LOAD_LIBRARY),
-    *each("LIST STATS DUMP FLUSH", "", container="FUNCTION"),
-    Case(f"{LOAD_LIBRARY}; FUNCTION DELETE bench"),
-], sizes=BYTES)
+OTHERS = Kind(
+    "string",
+    RESET,
+    "",
+    "",
+    [
+        Case("PING"),
+        Case("ECHO hello"),
+        Case("SELECT 0"),
+        Case("HELLO 2"),
+        Case("RESET"),
+        Case("AUTH default any"),
+        *each("ID GETNAME INFO LIST GETREDIR TRACKINGINFO UNPAUSE", "", container="CLIENT"),
+        Case("CLIENT SETNAME bench"),
+        Case("CLIENT SETINFO lib-name bench"),
+        Case("CLIENT REPLY ON"),
+        Case("CLIENT NO-EVICT OFF"),
+        Case("CLIENT NO-TOUCH OFF"),
+        Case("CLIENT PAUSE 0"),
+        Case("CLIENT KILL ID 1{serial:09}"),
+        Case("CLIENT UNBLOCK 1{serial:09}"),
+        Case("CLIENT TRACKING ON OPTIN; CLIENT CACHING YES; CLIENT TRACKING OFF"),
+        *(
+            Case(f"{kind}SUBSCRIBE {{target}}; {kind}UNSUBSCRIBE {{target}}")
+            for kind in ("", "P", "S")
+        ),
+        *each("PUBLISH SPUBLISH", "{target} hello"),
+        *each("CHANNELS SHARDCHANNELS NUMSUB SHARDNUMSUB", "{target}", container="PUBSUB"),
+        Case("PUBSUB NUMPAT"),
+        Case("MULTI; SET {key} {text}; GET {key}; EXEC"),
+        Case("MULTI; SET {key} {text}; DISCARD"),
+        Case("WATCH {key}; UNWATCH"),
+        *each("EVAL EVAL_RO", f"{SCRIPT} 1 {{key}}"),
+        *each("EVALSHA EVALSHA_RO", f"{SHA} 1 {{key}}", before=f"SCRIPT LOAD {SCRIPT}"),
+        Case(f"SCRIPT LOAD {SCRIPT}"),
+        Case(f"SCRIPT EXISTS {SHA}"),
+        Case("SCRIPT FLUSH"),
+        *each("FCALL FCALL_RO", "f 1 {key}", before=LOAD_LIBRARY),
+        *each("LIST STATS DUMP FLUSH", "", container="FUNCTION"),
+        Case(f"{LOAD_LIBRARY}; FUNCTION DELETE bench"),
+    ],
+    sizes=BYTES,
+)
 # QUIT ends its connection, the two KILL commands need a running script, and RESTORE a binary dump.
 UNMEASURED |= {"QUIT", "SCRIPT KILL", "FUNCTION KILL", "FUNCTION RESTORE"}
 OTHER_CATEGORIES = {b"@connection", b"@pubsub", b"@scripting", b"@transaction"}
@@ -367,16 +415,19 @@ def redis_commands(client, is_wanted):
     connection = client.connection_pool.get_connection()
     connection.send_command("COMMAND")
     rows = itertools.chain.from_iterable(row[9] or [row] for row in connection.read_response())
-    names = {name.decode().upper().replace("|", " ")
-             for name, _, flags, _, _, _, categories, *_ in rows
-             if is_wanted({*flags, *categories})}
+    names = {
+        name.decode().upper().replace("|", " ")
+        for name, _, flags, _, _, _, categories, *_ in rows
+        if is_wanted({*flags, *categories})
+    }
     return {name for name in names if "." not in name and not name.endswith(" HELP")} - UNMEASURED
 
 
 def data_commands(client):
     """Returns the commands that read or write keys. A script costs as much as its commands."""
-    return redis_commands(client, lambda labels: {b"readonly", b"write"} & labels and
-                          b"@scripting" not in labels)
+    return redis_commands(
+        client, lambda labels: {b"readonly", b"write"} & labels and b"@scripting" not in labels
+    )
 
 
 def other_commands(client):
@@ -384,5 +435,8 @@ def other_commands(client):
 
 
 def commands_without_a_case(commands):
-    return sorted(command for command in commands if not any(
-        case.is_of(command) for kind in [*KINDS, OTHERS] for case in kind.cases))
+    return sorted(
+        command
+        for command in commands
+        if not any(case.is_of(command) for kind in [*KINDS, OTHERS] for case in kind.cases)
+    )

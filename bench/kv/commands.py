@@ -4,6 +4,7 @@
 time of the leader of three nodes beside that of one Valkey, the worst ratio first. Both sync every
 write. Then it prints the latency of every command at a follower beside that at the leader, alone
 and in a pipeline. The run fails if the replies differ, or if a ratio is above its limit."""
+
 import argparse
 import collections
 import math
@@ -31,22 +32,31 @@ LISTED_RATIO_MAX = 10
 # At most ten commands may exceed RATIO_MAX, each for a known cause.
 LISTED = {
     "COPY": "each row is hashed for the digest, and noted for a rollback",
-    **dict.fromkeys(["DEL", "UNLINK"], "the value is hashed for the digest, and a large "
-                                       "collection is freed by further log entries"),
+    **dict.fromkeys(
+        ["DEL", "UNLINK"],
+        "the value is hashed for the digest, and a large "
+        "collection is freed by further log entries",
+    ),
     "DELIFEQ": "the expected value goes through the log, and the stored one is hashed",
     "LTRIM": "the removed blocks are hashed, and saved for a rollback",
     **dict.fromkeys(["FLUSHDB", "FLUSHALL"], "each key is removed separately, with a watch event"),
-    **dict.fromkeys(["RENAME", "RENAMENX", "MOVE"], "a string is stored together with its key, "
-                                                    "so it is copied and hashed again"),
+    **dict.fromkeys(
+        ["RENAME", "RENAMENX", "MOVE"],
+        "a string is stored together with its key, so it is copied and hashed again",
+    ),
 }
 FOLLOWER_RATIO_MAX = 5
 # At most ten commands may exceed FOLLOWER_RATIO_MAX, each for a known cause.
 SLOW_AT_A_FOLLOWER = {
-    **dict.fromkeys(["CLIENT TRACKING", "DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "SCRIPT LOAD",
-                     "WATCH"],
-                    "it is not batched, so each one in a pipeline needs its own round trip"),
-    **dict.fromkeys(["PUBLISH", "SPUBLISH"], "the channel has no subscriber, so the leader skips "
-                                             "the write that a follower always asks for"),
+    **dict.fromkeys(
+        ["CLIENT TRACKING", "DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "SCRIPT LOAD", "WATCH"],
+        "it is not batched, so each one in a pipeline needs its own round trip",
+    ),
+    **dict.fromkeys(
+        ["PUBLISH", "SPUBLISH"],
+        "the channel has no subscriber, so the leader skips "
+        "the write that a follower always asks for",
+    ),
 }
 assert len(LISTED) <= 10 and len(SLOW_AT_A_FOLLOWER) <= 10
 PIPELINE = 100
@@ -70,8 +80,10 @@ class Server:
 
     def __init__(self, server):
         self.server = server
-        self.sockets = [socket.create_connection(("127.0.0.1", server.resp), timeout=120)
-                        for _ in range(PIPELINE)]
+        self.sockets = [
+            socket.create_connection(("127.0.0.1", server.resp), timeout=120)
+            for _ in range(PIPELINE)
+        ]
         for each in self.sockets:
             each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
@@ -79,7 +91,7 @@ class Server:
         """Sends each pipeline on its own connection, and returns all replies."""
         for each, pipeline in zip(self.sockets, pipelines):
             each.sendall(pipeline + encode(["PING"]))
-        replies = b"".join(map(receive_until_pong, self.sockets[:len(pipelines)]))
+        replies = b"".join(map(receive_until_pong, self.sockets[: len(pipelines)]))
         self.check(pipelines[0], replies)
         return replies
 
@@ -142,8 +154,10 @@ def encode(commands):
     def bulk(word):
         word = word.replace("\\s", " ").replace("\\n", "\n")
         return f"${len(word)}\r\n{word}\r\n"
-    return "".join(f"*{len(words)}\r\n" + "".join(map(bulk, words))
-                   for words in map(str.split, commands)).encode()
+
+    return "".join(
+        f"*{len(words)}\r\n" + "".join(map(bulk, words)) for words in map(str.split, commands)
+    ).encode()
 
 
 class Values:
@@ -156,7 +170,7 @@ class Values:
 
     def send(self, commands):
         for begin in range(0, len(commands), 1_000):
-            requests = encode(commands[begin:begin + 1_000])
+            requests = encode(commands[begin : begin + 1_000])
             for server in self.servers:
                 server.exchange(requests)
 
@@ -176,16 +190,27 @@ class Values:
             self.send([kind.add.format(key=key, text=cases.text(len(positions)))])
             return
         elements = [kind.element.format_map(cases.element_names(at)) for at in positions]
-        self.send([" ".join([kind.add.format(key=key), *elements[begin:begin + step]])
-                   for begin in range(0, len(elements), step)])
+        self.send(
+            [
+                " ".join([kind.add.format(key=key), *elements[begin : begin + step]])
+                for begin in range(0, len(elements), step)
+            ]
+        )
         self.send_around(kind.finish, [{"key": key}])
 
     def next_names(self):
         self.serial += 1
         turn, copy = divmod(self.serial, self.copies)
-        return {**cases.element_names((turn + copy) * STRIDE % self.size), "serial": self.serial,
-                "key": f"key:{copy}", "target": f"target:{copy}", "other": "other", "few": "few",
-                "size": self.size, "text": cases.text(self.size)}
+        return {
+            **cases.element_names((turn + copy) * STRIDE % self.size),
+            "serial": self.serial,
+            "key": f"key:{copy}",
+            "target": f"target:{copy}",
+            "other": "other",
+            "few": "few",
+            "size": self.size,
+            "text": cases.text(self.size),
+        }
 
     def send_around(self, template, batch):
         """Sends a case's `before` or `after`: for each request if it names an element, and
@@ -194,8 +219,13 @@ class Values:
             self.fill([])
         elif template:
             names_an_element = re.search("{(member|new|id|serial)}", template)
-            self.send([command for names in batch[:None if names_an_element else self.copies]
-                       for command in template.format_map(names).split(";")])
+            self.send(
+                [
+                    command
+                    for names in batch[: None if names_an_element else self.copies]
+                    for command in template.format_map(names).split(";")
+                ]
+            )
 
     def run_round(self, case):
         """Returns the microseconds of a request on each server."""
@@ -237,7 +267,7 @@ class Values:
         batch = [self.next_names() for _ in range(count)]
         requests = [encode(case.request.format_map(names).split(";")) for names in batch]
         self.send_around(case.before, batch)
-        times = [node.latency(b"".join(requests[at:at + depth])) for at in range(0, count, depth)]
+        times = [node.latency(b"".join(requests[at : at + depth])) for at in range(0, count, depth)]
         self.send_around(case.after, batch)
         return statistics.median(times)
 
@@ -245,8 +275,10 @@ class Values:
         """Returns the ratio and both times. A ratio above the limit is measured again after a
         pause."""
         for count in ROUNDS, OUTLIER_ROUNDS:
-            rounds = [[self.latency_round(case, node, depth) for node in (follower, *self.servers)]
-                      for _ in range(count)]
+            rounds = [
+                [self.latency_round(case, node, depth) for node in (follower, *self.servers)]
+                for _ in range(count)
+            ]
             median = statistics.median_low((one / other, one, other) for one, other in rounds)
             if median[0] <= FOLLOWER_RATIO_MAX:
                 break
@@ -266,8 +298,12 @@ def measure_at_follower(leader, commands):
     """Uses only small values, because the way to the leader matters most for them."""
     follower = Server(leader.follower)
     for kind in [*cases.KINDS, cases.OTHERS]:
-        chosen = {case: name for case in reversed(kind.cases) for name in sorted(commands)
-                  if case.is_of(name)}
+        chosen = {
+            case: name
+            for case in reversed(kind.cases)
+            for name in sorted(commands)
+            if case.is_of(name)
+        }
         values = Values([leader], kind, kind.sizes[0], COPIES["small"])
         if chosen:
             print(f"measuring at a follower: {kind.name}", file=sys.stderr)
@@ -287,20 +323,27 @@ def compare_subscribe_with_set(leader):
         for _ in range(count):
             subscribing, writing, _ = (
                 follower.latency(encode(template.format(at) for at in range(depth)))
-                for template in ("SUBSCRIBE room:{}", "SET room:{} 1", "UNSUBSCRIBE room:{}"))
+                for template in ("SUBSCRIBE room:{}", "SET room:{} 1", "UNSUBSCRIBE room:{}")
+            )
             ratios.append(subscribing / writing)
-        print(f"SUBSCRIBE against SET at a follower, {depth} at a time: "
-              f"{statistics.median(ratios):.2f}")
+        print(
+            f"SUBSCRIBE against SET at a follower, {depth} at a time: "
+            f"{statistics.median(ratios):.2f}"
+        )
 
 
 def report_latencies(rows):
     """Returns whether all ratios are within the limit, or listed."""
     print(f"{'ratio':>6}{'follower, µs':>14}{'leader, µs':>12}{'pipeline':>10}  request")
     for row in rows:
-        print(f"{row.ratio:6.2f}{row.follower_us:14.0f}{row.leader_us:12.0f}{row.depth:10}  "
-              f"{row.case.request[:60]}")
-    print(f"\n{len(rows)} measurements at a follower; "
-          f"the median ratio is {statistics.median(row.ratio for row in rows):.2f}")
+        print(
+            f"{row.ratio:6.2f}{row.follower_us:14.0f}{row.leader_us:12.0f}{row.depth:10}  "
+            f"{row.case.request[:60]}"
+        )
+    print(
+        f"\n{len(rows)} measurements at a follower; "
+        f"the median ratio is {statistics.median(row.ratio for row in rows):.2f}"
+    )
     slow = [row for row in worst_of_each_command(rows) if row.ratio > FOLLOWER_RATIO_MAX]
     for row in slow:
         if cause := SLOW_AT_A_FOLLOWER.get(row.command):
@@ -334,17 +377,22 @@ def report(rows):
     """Returns whether all ratios are within their limits."""
     print(f"{'ratio':>6}{'Quorate, µs':>13}{'Valkey, µs':>12}  {'value':24}request")
     for row in rows:
-        print(f"{row.ratio:6.2f}{row.ours_us:13.1f}{row.theirs_us:12.1f}  "
-              f"{f'{row.kind} of {row.size:,}':24}{row.case.request}")
-    print(f"\n{len(rows)} measurements of {len({row.command for row in rows})} commands; "
-          f"the median ratio is {statistics.median(row.ratio for row in rows):.2f}")
+        print(
+            f"{row.ratio:6.2f}{row.ours_us:13.1f}{row.theirs_us:12.1f}  "
+            f"{f'{row.kind} of {row.size:,}':24}{row.case.request}"
+        )
+    print(
+        f"\n{len(rows)} measurements of {len({row.command for row in rows})} commands; "
+        f"the median ratio is {statistics.median(row.ratio for row in rows):.2f}"
+    )
     for row in worst_of_each_command(rows):
         if row.command in LISTED:
             print(f"listed: {row.command}, {row.ratio:.1f}: {LISTED[row.command]}")
     failed = [row for row in rows if row.ratio > limit_of(row.case, row.size)]
     for row in worst_of_each_command(failed):
-        print(f"FAILED command {row.command}: {row.ratio:.1f} is above "
-              f"{limit_of(row.case, row.size)}")
+        print(
+            f"FAILED command {row.command}: {row.ratio:.1f} is above {limit_of(row.case, row.size)}"
+        )
     return not failed
 
 
@@ -357,17 +405,26 @@ def worst_of_each_command(rows):
 
 def draw(rows):
     from matplotlib.figure import Figure  # the gate does not install it
+
     image = Figure((10, 5.5), layout="constrained")
-    panels = {"All cases, by type": ("kind", sorted({row.kind for row in rows}, key=str.lower)),
-              "The commands with the highest ratios":
-                  ("command", [row.command for row in worst_of_each_command(rows)[:20]])}
+    panels = {
+        "All cases, by type": ("kind", sorted({row.kind for row in rows}, key=str.lower)),
+        "The commands with the highest ratios": (
+            "command",
+            [row.command for row in worst_of_each_command(rows)[:20]],
+        ),
+    }
     for axes, (title, (field, names)) in zip(image.subplots(1, 2, sharex=True), panels.items()):
         for at, scale in enumerate(COPIES):
             shown = [row for row in rows if row.scale == scale and getattr(row, field) in names]
-            axes.plot([row.ratio for row in shown],
-                      [names.index(getattr(row, field)) + (at - 1) * 0.22 for row in shown],
-                      "os^"[at], markersize=4, alpha=0.6,
-                      label=f"{cases.ELEMENTS[at]:,} elements or {cases.BYTES[at]:,} bytes")
+            axes.plot(
+                [row.ratio for row in shown],
+                [names.index(getattr(row, field)) + (at - 1) * 0.22 for row in shown],
+                "os^"[at],
+                markersize=4,
+                alpha=0.6,
+                label=f"{cases.ELEMENTS[at]:,} elements or {cases.BYTES[at]:,} bytes",
+            )
         axes.axvline(1, color="black", linewidth=0.8)
         axes.axvline(RATIO_MAX, color="C3", linestyle="--", label="limit, unless listed")
         axes.set(title=title, xscale="log", ylim=(len(names) - 0.5, -0.5))
@@ -375,23 +432,31 @@ def draw(rows):
         axes.xaxis.set_major_formatter("{x:g}")
         axes.set_xlabel("CPU time, Quorate / Valkey (lower is better)")
         axes.grid(alpha=0.3)
-    image.legend(*axes.get_legend_handles_labels(), loc="outside lower center", ncols=2,
-                 frameon=False)
+    image.legend(
+        *axes.get_legend_handles_labels(), loc="outside lower center", ncols=2, frameon=False
+    )
     return image
 
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench commands", description=__doc__)
-    parser.add_argument("only", nargs="*", type=str.upper, metavar="COMMAND",
-                        help="measure only these, for example: hset 'xinfo stream'")
+    parser.add_argument(
+        "only",
+        nargs="*",
+        type=str.upper,
+        metavar="COMMAND",
+        help="measure only these, for example: hset 'xinfo stream'",
+    )
     parser.add_argument("--part", choices=["valkey", "follower"], help="make only this comparison")
     parser.add_argument("--dir", type=pathlib.Path, default=ROOT / "build/bench-data")
     parser.add_argument("--plot", action="store_true", help=f"write {PLOT.relative_to(ROOT)}")
     options = parser.parse_args()
     options.dir.mkdir(parents=True, exist_ok=True)
-    with (tempfile.TemporaryDirectory(dir=options.dir.resolve()) as directory,
-          Cluster(pathlib.Path(directory, "cluster"), 3, SETTINGS) as cluster,
-          valkey(directory, 0) as theirs):
+    with (
+        tempfile.TemporaryDirectory(dir=options.dir.resolve()) as directory,
+        Cluster(pathlib.Path(directory, "cluster"), 3, SETTINGS) as cluster,
+        valkey(directory, 0) as theirs,
+    ):
         ours = Leader(cluster.start().wait_settled())
         connect(theirs.resp).config_set("auto-aof-rewrite-percentage", 0)
         client = connect(ours.server.resp)

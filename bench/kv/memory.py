@@ -5,6 +5,7 @@
 Each row starts both servers, loads the same data, and waits until the resident size has settled.
 It includes all buffers of a server that has done work, less the size of the empty server.
 """
+
 import argparse
 import contextlib
 import json
@@ -47,8 +48,15 @@ def pairs(members):
 def sidekiq_job(number):
     """Returns the command with which Sidekiq 7 enqueues a job."""
     now = 1_800_000_000 + number / 1_000 + random.random() / 1_000
-    job = {"retry": True, "queue": "default", "args": [number, "welcome"], "class": "MailJob",
-           "jid": random.randbytes(12).hex(), "created_at": now, "enqueued_at": now + 1e-4}
+    job = {
+        "retry": True,
+        "queue": "default",
+        "args": [number, "welcome"],
+        "class": "MailJob",
+        "jid": random.randbytes(12).hex(),
+        "created_at": now,
+        "enqueued_at": now + 1e-4,
+    }
     return "LPUSH", "queue:default", json.dumps(job, separators=(",", ":"))
 
 
@@ -58,8 +66,22 @@ def bullmq_job(number):
     job, is_second = divmod(number, 2)
     if is_second:
         return "LPUSH", "bull:mail:wait", job
-    return ("HSET", f"bull:mail:{job}", "name", "welcome", "data", '{"user":%d}' % job, "opts",
-            '{"attempts":0}', "timestamp", 1_800_000_000_000 + job, "delay", 0, "priority", 0)
+    return (
+        "HSET",
+        f"bull:mail:{job}",
+        "name",
+        "welcome",
+        "data",
+        '{"user":%d}' % job,
+        "opts",
+        '{"attempts":0}',
+        "timestamp",
+        1_800_000_000_000 + job,
+        "delay",
+        0,
+        "priority",
+        0,
+    )
 
 
 # Each row has the function that returns command number n, the number of commands, the keys or
@@ -70,13 +92,34 @@ ROWS = {
     "set of 10 integers": (lambda n: ("SADD", f"ids:{n}", *numbers(10)), 10**6, 1, 1.2),
     "list of 10 numbers": (lambda n: ("RPUSH", f"list:{n}", *numbers(10)), 10**6, 1, 1.2),
     "sorted set of 10": (lambda n: ("ZADD", f"top:{n}", *pairs(numbers(10))), 500_000, 1, 1.2),
-    "element of a huge list, 60 B":
-        (lambda n: ("RPUSH", "list", *[b"element %052d" % n] * 20), 200_000, 20, 1.3),
-    "entry of a huge stream, 3 fields":
-        (lambda n: ("XADD", "stream", "*", "user", f"user:{n % 9973}", "action", "checkout",
-                    "amount", f"{n % 997}.99"), 3 * 10**6, 1, 1.3),
-    "member of a huge sorted set":
-        (lambda n: ("ZADD", "board", *pairs(range(20 * n, 20 * n + 20))), 100_000, 20, 1.6),
+    "element of a huge list, 60 B": (
+        lambda n: ("RPUSH", "list", *[b"element %052d" % n] * 20),
+        200_000,
+        20,
+        1.3,
+    ),
+    "entry of a huge stream, 3 fields": (
+        lambda n: (
+            "XADD",
+            "stream",
+            "*",
+            "user",
+            f"user:{n % 9973}",
+            "action",
+            "checkout",
+            "amount",
+            f"{n % 997}.99",
+        ),
+        3 * 10**6,
+        1,
+        1.3,
+    ),
+    "member of a huge sorted set": (
+        lambda n: ("ZADD", "board", *pairs(range(20 * n, 20 * n + 20))),
+        100_000,
+        20,
+        1.6,
+    ),
     "waiting job of Sidekiq": (sidekiq_job, 10**6, 1, 1.2),
     "waiting job of BullMQ": (bullmq_job, 2 * 10**6, 0.5, 1.2),
 }
@@ -91,7 +134,9 @@ def send_all(port, request):
         while not tail.endswith(b"done\r\n"):
             received = link.recv(1 << 20)
             if not received or b"\n-" in tail + received:
-                raise SystemExit(f"bench: a command failed: {received[received.find(b'-'):][:200]}")
+                raise SystemExit(
+                    f"bench: a command failed: {received[received.find(b'-') :][:200]}"
+                )
             tail = (tail + received)[-8:]
         sender.join()
 
@@ -109,8 +154,10 @@ def settled_bytes(server):
 
 @contextlib.contextmanager
 def both_servers(*redis_settings):
-    with tempfile.TemporaryDirectory() as directory, \
-            Cluster(pathlib.Path(directory) / "cluster", count=1) as cluster:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Cluster(pathlib.Path(directory) / "cluster", count=1) as cluster,
+    ):
         peer = RedisProcess(directory, ['save ""', *redis_settings])
         try:
             yield cluster.start().running()[0], peer
@@ -203,8 +250,10 @@ def fill_one_node(gigabytes):
     """Loads keys of 200 B into one keyspace, and reports its memory, a snapshot and a restart."""
     settings = {"cluster.partitions": 1, "memory.state_max": f"{int(gigabytes * 1_200)}MiB"}
     template = b"*3\r\n$3\r\nSET\r\n$20\r\nkey:%016d\r\n$200\r\n" + b"v" * 200 + b"\r\n"
-    with tempfile.TemporaryDirectory() as directory, \
-            Cluster(pathlib.Path(directory), count=1, settings=settings) as cluster:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Cluster(pathlib.Path(directory), count=1, settings=settings) as cluster,
+    ):
         node, count = cluster.start().running()[0], 0
         while connect(node.resp).info("memory")["used_memory"] < gigabytes * 1e9:
             send_all(node.resp, b"".join(template % n for n in range(count, count + 200_000)))
@@ -212,27 +261,44 @@ def fill_one_node(gigabytes):
         print(f"{count} keys; resident: {settled_bytes(node) / 1e9:.2f} GB", flush=True)
         with subprocess.Popen(snapshot_command(node)) as backup:
             pauses = pauses_during(node.resp, backup.wait)
-        print(f"a bystander's writes during a snapshot: p99 {pauses[len(pauses) * 99 // 100]:.3f} "
-              f"s, longest {pauses[-1]:.3f} s", flush=True)
+        print(
+            f"a bystander's writes during a snapshot: p99 {pauses[len(pauses) * 99 // 100]:.3f} "
+            f"s, longest {pauses[-1]:.3f} s",
+            flush=True,
+        )
         node.kill()
         begun = time.monotonic()
         node.start()
         wait(node.ready, "the node does not start", within=3_600)
-        print(f"restart: {time.monotonic() - begun:.0f} s, {cpu_seconds(node.process):.0f} s of "
-              f"processor time; resident: {settled_bytes(node) / 1e9:.2f} GB")
+        print(
+            f"restart: {time.monotonic() - begun:.0f} s, {cpu_seconds(node.process):.0f} s of "
+            f"processor time; resident: {settled_bytes(node) / 1e9:.2f} GB"
+        )
         assert connect(node.resp).dbsize() == count + 1
         assert backup.returncode == 0, "the backup has failed"
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--quick", action="store_true",
-                        help="use a tenth of the data; buffers then distort the ratios")
-    parser.add_argument("--only", nargs="+", default=[""], metavar="TEXT",
-                        help="run only the rows that contain one of these texts")
+    parser.add_argument(
+        "--quick",
+        action="store_true",
+        help="use a tenth of the data; buffers then distort the ratios",
+    )
+    parser.add_argument(
+        "--only",
+        nargs="+",
+        default=[""],
+        metavar="TEXT",
+        help="run only the rows that contain one of these texts",
+    )
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="save results to FILE")
-    parser.add_argument("--gigabytes", type=float, metavar="N",
-                        help="instead, fill one node with N GB; time a snapshot and a restart")
+    parser.add_argument(
+        "--gigabytes",
+        type=float,
+        metavar="N",
+        help="instead, fill one node with N GB; time a snapshot and a restart",
+    )
     options = parser.parse_args()
     if options.gigabytes:
         return fill_one_node(options.gigabytes)
@@ -242,9 +308,11 @@ def main():
 
     divisor = 10 if options.quick else 1
     with both_servers() as (_, peer):
-        print(f"{'resident bytes':34}{'Quorate':>9}"
-              f"{'Redis ' + connect(peer.resp).info()['redis_version']:>14}"
-              f"{'ratio':>7}{'limit':>7}")
+        print(
+            f"{'resident bytes':34}{'Quorate':>9}"
+            f"{'Redis ' + connect(peer.resp).info()['redis_version']:>14}"
+            f"{'ratio':>7}{'limit':>7}"
+        )
     misses, figures = 0, {}
     for name, (make, count, each, limit) in ROWS.items():
         if is_chosen(name):

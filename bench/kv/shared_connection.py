@@ -6,6 +6,7 @@ three nodes and at one Redis.
 All servers sync every write to disk. They take turns, and the result is the median of the ratios of
 these pairs, because the speed of a machine drifts.
 """
+
 import argparse
 import contextlib
 import json
@@ -33,6 +34,7 @@ def main():
     def rate(server, kind):
         seconds = "0.5" if options.quick else "3"
         return int(subprocess.check_output([*program, str(server.resp), seconds, kind]))
+
     figures = {}
     with contextlib.ExitStack() as stack:
         directory = stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir.resolve()))
@@ -44,8 +46,11 @@ def main():
             figures[kind] = dict(zip(("quorate", "redis"), zip(*runs)))
             rates = "".join(f"{statistics.median(each):9.0f}" for each in zip(*runs))
             ratios = [first / second for first, second in runs]
-            print(f"{kind:15}{rates}{statistics.median(ratios):7.2f}"
-                  f"  {min(ratios):.2f} to {max(ratios):.2f}", flush=True)
+            print(
+                f"{kind:15}{rates}{statistics.median(ratios):7.2f}"
+                f"  {min(ratios):.2f} to {max(ratios):.2f}",
+                flush=True,
+            )
     if options.json:
         options.json.write_text(json.dumps(figures))
 

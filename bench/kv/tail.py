@@ -10,6 +10,7 @@
 
 The load is an open loop: a request's latency counts from the time at which it was due.
 """
+
 import argparse
 import collections
 import concurrent.futures
@@ -74,18 +75,22 @@ def open_loop(port, load):
                 if is_write[number]:
                     due = number / load.rate
                     writes.append((due, (time.monotonic() - begin - due) * 1e3))
-                data, number, answered = data[len(reply):], number + CONNECTIONS, answered + 1
+                data, number, answered = data[len(reply) :], number + CONNECTIONS, answered + 1
             awaited[descriptor], received[descriptor] = number, data
     return sorted(writes), own_delay * 1e3
 
 
 def take_snapshot(node):
     """Opening a backup makes the leader write a snapshot."""
+
     def snapshots():
         return set((node.data / "snapshots").iterdir())
+
     before, client, query = snapshots(), node.client(), f"?backup={random.getrandbits(31)}&group=1"
-    wait(lambda: client.call("POST", "/cluster/backup/open" + query).json().get("ready"),
-         "no snapshot")
+    wait(
+        lambda: client.call("POST", "/cluster/backup/open" + query).json().get("ready"),
+        "no snapshot",
+    )
     assert client.call("POST", "/cluster/backup/close" + query).status < 300
     assert snapshots() - before, "the node has reused an old snapshot"
 
@@ -112,19 +117,27 @@ def run(server, load, disturb):
         writes, own_delay = running.result()
     latencies = [latency for _, latency in writes]
     per_mille = statistics.quantiles(latencies, n=1_000)
-    return writes, {"p50": per_mille[499], "p99": per_mille[989], "p99.9": per_mille[998],
-                    "max": max(latencies), "generator's delay": own_delay,
-                    "% of a core": (cpu_seconds(server.process) - before) / load.seconds * 100}
+    return writes, {
+        "p50": per_mille[499],
+        "p99": per_mille[989],
+        "p99.9": per_mille[998],
+        "max": max(latencies),
+        "generator's delay": own_delay,
+        "% of a core": (cpu_seconds(server.process) - before) / load.seconds * 100,
+    }
 
 
 def draw_plot(runs):
     from matplotlib.figure import Figure  # pylint: disable=import-outside-toplevel
+
     image = Figure((9, 3.4), layout="constrained")
     panels = image.subplots(1, len(runs), sharey=True)
     for axes, (name, results) in zip(panels, runs.items()):
         for writes, _ in results:
-            slowest = {begin: max(latency for _, latency in part) for begin, part in
-                       itertools.groupby(writes, lambda write: int(write[0] * 4) / 4)}
+            slowest = {
+                begin: max(latency for _, latency in part)
+                for begin, part in itertools.groupby(writes, lambda write: int(write[0] * 4) / 4)
+            }
             axes.plot(slowest.keys(), slowest.values(), color="C0", alpha=0.5, linewidth=1)
         axes.axvline(SNAPSHOT_AT, color="black", linestyle=":", label="snapshot or rewrite begins")
         axes.set(title=f"{name}, {len(results)} runs", xlabel="seconds", yscale="log")
@@ -136,8 +149,11 @@ def draw_plot(runs):
 
 
 def print_figures(title, figures):
-    print(f"{title:18}", "  ".join(f"{name} {value:6.2f}" for name, value in figures.items()),
-          flush=True)
+    print(
+        f"{title:18}",
+        "  ".join(f"{name} {value:6.2f}" for name, value in figures.items()),
+        flush=True,
+    )
 
 
 def medians(rows):
@@ -145,8 +161,9 @@ def medians(rows):
 
 
 def fill(server, load):
-    row = ROWS["set_pipelined"]._replace(requests=load.keys,
-                                         command=["SET", "key:__rand_int__", "v" * 100])
+    row = ROWS["set_pipelined"]._replace(
+        requests=load.keys, command=["SET", "key:__rand_int__", "v" * 100]
+    )
     benchmark(server, row, "--sequential", "-r", str(load.keys))
 
 
@@ -159,8 +176,15 @@ def compare(count, measurements):
             print_figures(name, runs[name][-1][1])
     for name, results in runs.items():
         print_figures(f"median of {name}", medians([figures for _, figures in results]))
-    print_figures("median ratio", medians([{name: one[name] / other[name] for name in one}
-                                           for (_, one), (_, other) in zip(*runs.values())]))
+    print_figures(
+        "median ratio",
+        medians(
+            [
+                {name: one[name] / other[name] for name in one}
+                for (_, one), (_, other) in zip(*runs.values())
+            ]
+        ),
+    )
     return runs
 
 
@@ -170,13 +194,17 @@ def snapshot_case(directory, options):
             time.sleep(SNAPSHOT_AT)
             snapshot(server)
             assert not has_ended(), "the snapshot has outlasted the load"
+
         return lambda: run(server, SNAPSHOT_LOAD, disturb)
+
     with quorate(directory) as ours, valkey(directory, 0) as theirs:
         for server in ours, theirs:
             fill(server, SNAPSHOT_LOAD)
         wait_for_rewrite(theirs)
-        runs = compare(options.runs, {"Quorate": across(ours, take_snapshot),
-                                      "Valkey": across(theirs, rewrite_log)})
+        runs = compare(
+            options.runs,
+            {"Quorate": across(ours, take_snapshot), "Valkey": across(theirs, rewrite_log)},
+        )
     if options.plot:
         draw_plot(runs)
 
@@ -189,24 +217,44 @@ def stalls_case(directory, options):
                 time.sleep(STALL_SECONDS / 4)  # long enough for one sync to begin
                 node.machine.make_syncs_take(0)
                 time.sleep(STALL_INTERVAL - STALL_SECONDS / 4)
+
         return lambda: run(leader, STALL_LOAD, disturb)
 
     def prepare_node(node):
         node.machine = machine.Machine(node, shim)
+
     shim = machine.build(directory)
     with quorate(directory, prepare_node=prepare_node) as leader:
         fill(leader, STALL_LOAD)
-        compare(options.runs, {"leader": with_stalls_at(leader),
-                               "follower": with_stalls_at(leader.followers[0])})
+        compare(
+            options.runs,
+            {"leader": with_stalls_at(leader), "follower": with_stalls_at(leader.followers[0])},
+        )
 
 
 def readers_case(directory, options):
     def beside_readers(server):
         def commands():
             return connect(server.resp).info("stats")["total_commands_processed"]
-        with subprocess.Popen(["valkey-benchmark", "-p", str(server.resp), "-c", "50", "-l", "-r",
-                               str(WRITER_LOAD.keys), "-n", "1000000000", "-q", "-t", "get"],
-                              stdout=subprocess.DEVNULL) as readers:
+
+        with subprocess.Popen(
+            [
+                "valkey-benchmark",
+                "-p",
+                str(server.resp),
+                "-c",
+                "50",
+                "-l",
+                "-r",
+                str(WRITER_LOAD.keys),
+                "-n",
+                "1000000000",
+                "-q",
+                "-t",
+                "get",
+            ],
+            stdout=subprocess.DEVNULL,
+        ) as readers:
             try:
                 before = commands()
                 writes, figures = run(server, WRITER_LOAD, lambda _: None)
@@ -215,19 +263,25 @@ def readers_case(directory, options):
             finally:
                 readers.kill()
         return writes, figures
+
     with quorate(directory) as ours, valkey(directory, 0) as theirs:
         for server in ours, theirs:
             fill(server, WRITER_LOAD)
-        compare(options.runs, {"Quorate": lambda: beside_readers(ours),
-                               "Valkey": lambda: beside_readers(theirs)})
+        compare(
+            options.runs,
+            {"Quorate": lambda: beside_readers(ours), "Valkey": lambda: beside_readers(theirs)},
+        )
 
 
 CASES = {"snapshot": snapshot_case, "stalls": stalls_case, "readers": readers_case}
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench tail", description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench tail",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("--only", nargs="+", choices=CASES, default=CASES, metavar="CASE")
     parser.add_argument("--runs", type=int, default=10)
     parser.add_argument("--plot", action="store_true", help=f"write {PLOT.relative_to(ROOT)}")

@@ -7,6 +7,7 @@ set_everysec. On separate machines the leader limits the rate, so the table comp
 time of that process with that of one Valkey. The servers take turns, and the result is the median
 of the ratios of these pairs, because the speed of a machine drifts.
 """
+
 import argparse
 import collections
 import concurrent.futures
@@ -27,16 +28,20 @@ from cluster import BINARY, STEADY, Cluster, free_port  # noqa: E402
 from redis_servers import RedisProcess, RootClient, connect, wait  # noqa: E402
 from usage import cpu_seconds, loop_seconds  # noqa: E402
 
-RATE_LIMITER = ("local count = redis.call('incr', KEYS[1]) "
-                "if count == 1 then redis.call('expire', KEYS[1], 60) end return count")
+RATE_LIMITER = (
+    "local count = redis.call('incr', KEYS[1]) "
+    "if count == 1 then redis.call('expire', KEYS[1], 60) end return count"
+)
 SET, GET = "SET key:__rand_int__ __data__".split(), "GET key:__rand_int__".split()
 EVAL = ["EVAL", RATE_LIMITER, "1", "limit:__rand_int__"]
 KEYS = 100_000
 # `target` is the highest acceptable ratio for the optimized build. With I/O threads, only the time
 # of the main thread counts. The clients of a `spread` row are divided among the three nodes.
 Row = collections.namedtuple(
-    "Row", "pipeline requests command target io_threads tls spread clients appendfsync",
-    defaults=("-", 0, False, False, 50, "always"))
+    "Row",
+    "pipeline requests command target io_threads tls spread clients appendfsync",
+    defaults=("-", 0, False, False, 50, "always"),
+)
 ROWS = {
     "set": Row(1, 40_000, SET, 1.35),
     "set_pipelined": Row(16, 240_000, SET, 0.9),
@@ -65,8 +70,20 @@ def certificates(directory):
     folder = pathlib.Path(directory) / "certs"
     if not folder.exists():
         for number in "123":
-            subprocess.run([BINARY, "certs", "node", number, "--hosts", "localhost,127.0.0.1",
-                            "--dir", folder], check=True, capture_output=True)
+            subprocess.run(
+                [
+                    BINARY,
+                    "certs",
+                    "node",
+                    number,
+                    "--hosts",
+                    "localhost,127.0.0.1",
+                    "--dir",
+                    folder,
+                ],
+                check=True,
+                capture_output=True,
+            )
     return folder
 
 
@@ -95,29 +112,59 @@ def quorate(directory, io_threads=0, tls=False, prepare_node=lambda node: None):
 @contextlib.contextmanager
 def valkey(directory, replicas, tls=False, appendfsync="always"):
     with contextlib.ExitStack() as stack:
+
         def start(*lines):
-            server = RedisProcess(directory, [*DURABLE, f"appendfsync {appendfsync}", *lines],
-                                  program="valkey-server")
+            server = RedisProcess(
+                directory, [*DURABLE, f"appendfsync {appendfsync}", *lines], program="valkey-server"
+            )
             stack.callback(server.kill)
             return server
+
         primary = start()
         for _ in range(replicas):
             replica = connect(start(f"replicaof 127.0.0.1 {primary.resp}").resp)
             wait(lambda it=replica: it.info()["master_link_status"] == "up", "no replication")
         if tls:
             client, primary.resp = connect(primary.resp), free_port()
-            client.config_set("tls-cert-file", f"{certificates(directory)}/node-1.pem",
-                              "tls-key-file", f"{certificates(directory)}/node-1.key",
-                              "tls-auth-clients", "no", "tls-port", primary.resp)
+            client.config_set(
+                "tls-cert-file",
+                f"{certificates(directory)}/node-1.pem",
+                "tls-key-file",
+                f"{certificates(directory)}/node-1.key",
+                "tls-auth-clients",
+                "no",
+                "tls-port",
+                primary.resp,
+            )
         yield primary
 
 
 def benchmark(server, row, *options):
     """Returns the rate of requests. valkey-benchmark fails on any error."""
     output = subprocess.check_output(
-        ["valkey-benchmark", "--csv", "-p", str(server.resp), "-c", str(row.clients),
-         "-P", str(row.pipeline), "-n", str(row.requests), "-r", str(KEYS), "-d", "64",
-         *["--tls", "--insecure"] * row.tls, *options, "--", *row.command], text=True, timeout=300)
+        [
+            "valkey-benchmark",
+            "--csv",
+            "-p",
+            str(server.resp),
+            "-c",
+            str(row.clients),
+            "-P",
+            str(row.pipeline),
+            "-n",
+            str(row.requests),
+            "-r",
+            str(KEYS),
+            "-d",
+            "64",
+            *["--tls", "--insecure"] * row.tls,
+            *options,
+            "--",
+            *row.command,
+        ],
+        text=True,
+        timeout=300,
+    )
     return round(float(list(csv.reader(output.splitlines()))[-1][-7]))
 
 
@@ -132,6 +179,7 @@ def spread_benchmark(server, row):
 def run_row(server, row):
     def seconds():
         return {"cpu_us": cpu_seconds(server.process), "main_thread_us": loop_seconds(server)}
+
     before = seconds()
     result = {"per_second": (spread_benchmark if row.spread else benchmark)(server, row)}
     for name, after in seconds().items():
@@ -141,8 +189,10 @@ def run_row(server, row):
 
 def measure(directory, row, options):
     """Returns the results of each run, by server. Each row gets new servers."""
-    with quorate(directory, row.io_threads, row.tls) as ours, \
-            valkey(directory, options.replicas, row.tls, row.appendfsync) as theirs:
+    with (
+        quorate(directory, row.io_threads, row.tls) as ours,
+        valkey(directory, options.replicas, row.tls, row.appendfsync) as theirs,
+    ):
         for server in ours, theirs:  # the reads need data
             benchmark(server, row._replace(pipeline=16, requests=KEYS, command=SET), "--sequential")
             benchmark(server, ROWS["lpush_pipelined"]._replace(requests=800, tls=row.tls))
@@ -155,20 +205,29 @@ def measure(directory, row, options):
 def print_row(name, row, runs):
     def median(server, figure):
         return statistics.median(run[figure] for run in runs[server])
+
     counted = "main_thread_us" if row.io_threads else "cpu_us"
     ratios = [ours[counted] / theirs["cpu_us"] for ours, theirs in zip(*runs.values())]
-    print(f"{name:20}{median('quorate', 'cpu_us'):9.2f}{median('quorate', 'main_thread_us'):13.2f}"
-          f"{median('valkey', 'cpu_us'):8.2f}{statistics.median(ratios):7.2f}{row.target:>8}"
-          f"  {min(ratios):.2f} to {max(ratios):.2f}", flush=True)
+    print(
+        f"{name:20}{median('quorate', 'cpu_us'):9.2f}{median('quorate', 'main_thread_us'):13.2f}"
+        f"{median('valkey', 'cpu_us'):8.2f}{statistics.median(ratios):7.2f}{row.target:>8}"
+        f"  {min(ratios):.2f} to {max(ratios):.2f}",
+        flush=True,
+    )
 
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench valkey", description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=ROWS, default=ROWS, metavar="ROW",
-                        help=", ".join(ROWS))
+    parser.add_argument(
+        "--only", nargs="+", choices=ROWS, default=ROWS, metavar="ROW", help=", ".join(ROWS)
+    )
     parser.add_argument("--runs", type=int, default=7)
-    parser.add_argument("--replicas", type=int, default=0,
-                        help="give Valkey replicas; its primary does not wait for them")
+    parser.add_argument(
+        "--replicas",
+        type=int,
+        default=0,
+        help="give Valkey replicas; its primary does not wait for them",
+    )
     parser.add_argument("--quick", action="store_true", help="send a tenth of the requests")
     parser.add_argument("--dir", type=pathlib.Path, default=ROOT / "build/bench-data")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="save results to FILE")
@@ -178,8 +237,9 @@ def main():
     figures = {}
     for name in options.only:
         row = ROWS[name]._replace(requests=ROWS[name].requests // (10 if options.quick else 1))
-        with tempfile.TemporaryDirectory(dir=options.dir.resolve(),
-                                         ignore_cleanup_errors=True) as directory:
+        with tempfile.TemporaryDirectory(
+            dir=options.dir.resolve(), ignore_cleanup_errors=True
+        ) as directory:
             figures[name] = measure(directory, row, options)
         print_row(name, row, figures[name])
     if options.json:

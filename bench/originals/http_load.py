@@ -5,6 +5,7 @@ running servers, which may be Quorate or the original. Each client has one conne
 URLs, and repeats one operation without a pause. A wrong response ends the run. The result is JSON;
 the latencies are those of an operation's first request.
 """
+
 import argparse
 import itertools
 import json
@@ -69,10 +70,13 @@ def list_workers(*_):
 
 
 # The operation, the number of clients, and the operations that are first run at the first URL.
-LOADS = {"locks": (lock_and_unlock, 50, []), "messages": (produce_and_consume, 50, []),
-         "cache": (use_cache, 200, [write_cache(0, key) for key in range(KEYS)]),
-         "register": (register_worker, 50, []),
-         "query": (list_workers, 50, [register_worker(0, 0)])}
+LOADS = {
+    "locks": (lock_and_unlock, 50, []),
+    "messages": (produce_and_consume, 50, []),
+    "cache": (use_cache, 200, [write_cache(0, key) for key in range(KEYS)]),
+    "register": (register_worker, 50, []),
+    "query": (list_workers, 50, [register_worker(0, 0)]),
+}
 
 
 class Client:
@@ -93,7 +97,8 @@ class Client:
         text = "" if body is None else json.dumps(body)
         self.socket.sendall(
             f"{method} {path} HTTP/1.1\r\nHost: {self.host}\r\nContent-Type: application/json\r\n"
-            f"Content-Length: {len(text)}\r\n\r\n{text}".encode())
+            f"Content-Length: {len(text)}\r\n\r\n{text}".encode()
+        )
 
     def receive(self):
         """Reads from the socket. Returns False when the last operation has ended."""
@@ -142,14 +147,22 @@ def measure(load, urls, seconds):
     clients = [Client(urls[at % len(urls)], operations_of(at)) for at in range(count)]
     elapsed = run(clients)
     millis = sorted(1e3 * latency for client in clients for latency in client.latencies)
-    return {"operations": len(millis), "per_second": len(millis) / elapsed,
-            "mean_ms": sum(millis) / len(millis), "p99_ms": millis[len(millis) * 99 // 100]}
+    return {
+        "operations": len(millis),
+        "per_second": len(millis) / elapsed,
+        "mean_ms": sum(millis) / len(millis),
+        "p99_ms": millis[len(millis) * 99 // 100],
+    }
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("load", choices=LOADS)
-    parser.add_argument("urls", nargs="+", metavar="URL", help="the leader first. The originals "
-                        "accept `locks` and `register` only at their leader")
+    parser.add_argument(
+        "urls",
+        nargs="+",
+        metavar="URL",
+        help="the leader first. The originals accept `locks` and `register` only at their leader",
+    )
     parser.add_argument("--seconds", type=float, default=4)
     print(json.dumps(measure(**vars(parser.parse_args()))))

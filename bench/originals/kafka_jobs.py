@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The stream platform's loads: the jobs of examples/benchmark_jobs.py, between Kafka topics."""
+
 import datetime
 import itertools
 import json
@@ -35,9 +36,11 @@ def measure_rates(broker, pool, directory, count):
     fill_backlog(broker, count)
     kept = sum(number for number in range(count) if number % 10)
     figures, windows = {}, count // RATE // WINDOW_SECONDS
-    for name, rows, total in (("simple", count * 9 // 10, 2 * kept),
-                              ("stateful", windows * KEYS, sum(range(count))),
-                              ("chained", count * 9 // 10, 4 * kept)):
+    for name, rows, total in (
+        ("simple", count * 9 // 10, 2 * kept),
+        ("stateful", windows * KEYS, sum(range(count))),
+        ("chained", count * 9 // 10, 4 * kept),
+    ):
         broker.create(name)
         source, sink = benchmark_jobs.tables_of(broker.address, "backlog", name)
         job = benchmark_jobs.job_of(name, {**source, "stop": "latest"}, sink)
@@ -59,8 +62,11 @@ def delays_of(broker, pool, name, seconds, after_warm_up=lambda: None):
     time.sleep(pipeline.WARM_UP_SECONDS + 1.5)  # the sender starts after one second
     after_warm_up()
     sending.get()
-    return [delay for number, delay in receiving.get(TIMEOUT_SECONDS).items()
-            if number >= pipeline.WARM_UP_SECONDS * RATE]
+    return [
+        delay
+        for number, delay in receiving.get(TIMEOUT_SECONDS).items()
+        if number >= pipeline.WARM_UP_SECONDS * RATE
+    ]
 
 
 def send_windows(brokers, begin, windows):
@@ -73,9 +79,16 @@ def send_windows(brokers, begin, windows):
             time.sleep(early)
         if number % 100 == 0:
             producer.poll(0)
-        producer.produce("stateful_in", json.dumps({
-            "key": f"k{number % KEYS}", "value": 1,
-            "timestamp": (WINDOW_SECONDS - 2) * 1000 + millis}))
+        producer.produce(
+            "stateful_in",
+            json.dumps(
+                {
+                    "key": f"k{number % KEYS}",
+                    "value": 1,
+                    "timestamp": (WINDOW_SECONDS - 2) * 1000 + millis,
+                }
+            ),
+        )
     producer.flush()
 
 
@@ -94,24 +107,34 @@ def delays_by_isolation(broker, pool, name, seconds, load=(RATE, pipeline.WARM_U
     """Two consumers read the same results, and only one of them waits for commits."""
     rate, warm_up = load
     count, figures = (warm_up + seconds) * rate, {}
-    receiving = {level: pool.apply_async(pipeline.receive,
-                                         (broker.address, f"{name}_out", count, f"read_{level}"))
-                 for level in ("uncommitted", "committed")}
+    receiving = {
+        level: pool.apply_async(
+            pipeline.receive, (broker.address, f"{name}_out", count, f"read_{level}")
+        )
+        for level in ("uncommitted", "committed")
+    }
     pool.apply(pipeline.send, (broker.address, f"{name}_in", count, rate))
     for level, delays in receiving.items():
-        figures |= percentiles(f"{name}_{level}", [
-            delay for number, delay in delays.get(TIMEOUT_SECONDS).items()
-            if number >= warm_up * rate])
+        figures |= percentiles(
+            f"{name}_{level}",
+            [
+                delay
+                for number, delay in delays.get(TIMEOUT_SECONDS).items()
+                if number >= warm_up * rate
+            ],
+        )
     return figures
 
 
 def measure_flink(directory, quick):
     figures, load = {}, (FLINK_RATE, FLINK_WARM_UP_SECONDS)
-    with Broker(directory / "kafka") as broker, \
-            multiprocessing.get_context("spawn").Pool(3) as pool, \
-            flink.Flink(directory / "flink", 2, FLINK_SETTINGS) as managers, \
-            Cluster(directory / "cluster", 1) as cluster, \
-            Workers(cluster.start(), directory) as workers:
+    with (
+        Broker(directory / "kafka") as broker,
+        multiprocessing.get_context("spawn").Pool(3) as pool,
+        flink.Flink(directory / "flink", 2, FLINK_SETTINGS) as managers,
+        Cluster(directory / "cluster", 1) as cluster,
+        Workers(cluster.start(), directory) as workers,
+    ):
         workers.start("--python", sys.executable)
         runner = f"flink={managers.gateway()}"
         for delivery in ("at_least_once", "exactly_once"):
@@ -163,8 +186,12 @@ def measure(directory, quick):
 def measure_checkpoints(directory, quick):
     keys, changes = 12_000_000, 6_000_000 if quick else 36_000_000
     script = (stream_bench.ROOT / "bench/streams/large_state.sql").read_text()
-    text = stream_bench.engine(directory, "bench", script.replace("36000000", str(changes)),
-                               options=stream_bench.kept(directory, 1000))
+    text = stream_bench.engine(
+        directory,
+        "bench",
+        script.replace("36000000", str(changes)),
+        options=stream_bench.kept(directory, 1000),
+    )
     print(text)
     assert stream_bench.figure(text, "rows in") == keys + changes
     millis = stream_bench.figure(text.split("complete after")[1], "ms on average")

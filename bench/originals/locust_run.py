@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The load of the Locust test: 50 Locust users send their requests to one node."""
+
 import csv
 import os
 import pathlib
@@ -11,9 +12,15 @@ from cluster import Cluster
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 LOCUST = ROOT / "build/venv-locust/bin/locust"
-COLUMNS = {"requests": "Request Count", "failures": "Failure Count", "rate": "Requests/s",
-           "mean": "Average Response Time", "min": "Min Response Time", "max": "Max Response Time",
-           **{f"p{part}": f"{part}%" for part in (50, 75, 90, 95, 99)}}
+COLUMNS = {
+    "requests": "Request Count",
+    "failures": "Failure Count",
+    "rate": "Requests/s",
+    "mean": "Average Response Time",
+    "min": "Min Response Time",
+    "max": "Max Response Time",
+    **{f"p{part}": f"{part}%" for part in (50, 75, 90, 95, 99)},
+}
 
 
 def rows_of(path):
@@ -24,15 +31,34 @@ def run_locust(node, seconds, pause=1):
     """Returns figures such as "POST /lock mean". A failed request ends the bench."""
     client = node.client()
     before = client.get("/v1/locks:stats").json()["grants"]
-    subprocess.run([LOCUST, "-f", ROOT / "examples/locustfile.py", "--headless", "--users", "50",
-                    "--spawn-rate", "10" if pause else "50", "--run-time", f"{seconds}s",
-                    "--host", f"http://127.0.0.1:{node.http}", "--only-summary",
-                    "--stop-timeout", "10",  # a user that is stopped must release its lock
-                    "--csv", node.directory / "locust"],
-                   env={**os.environ, "PAUSE": str(pause)}, check=True)
-    figures = {f"{row['Type']} {row['Name']} {name}".strip(): float(row[column])
-               for row in rows_of(node.directory / "locust_stats.csv")
-               for name, column in COLUMNS.items()}
+    subprocess.run(
+        [
+            LOCUST,
+            "-f",
+            ROOT / "examples/locustfile.py",
+            "--headless",
+            "--users",
+            "50",
+            "--spawn-rate",
+            "10" if pause else "50",
+            "--run-time",
+            f"{seconds}s",
+            "--host",
+            f"http://127.0.0.1:{node.http}",
+            "--only-summary",
+            "--stop-timeout",
+            "10",  # a user that is stopped must release its lock
+            "--csv",
+            node.directory / "locust",
+        ],
+        env={**os.environ, "PAUSE": str(pause)},
+        check=True,
+    )
+    figures = {
+        f"{row['Type']} {row['Name']} {name}".strip(): float(row[column])
+        for row in rows_of(node.directory / "locust_stats.csv")
+        for name, column in COLUMNS.items()
+    }
     grants = client.get("/v1/locks:stats").json()["grants"] - before
     assert grants >= figures["POST /unlock requests"] > 0, "a lock was released but never granted"
     return figures
@@ -40,16 +66,26 @@ def run_locust(node, seconds, pause=1):
 
 def rates_over_time(node):
     """Locust writes its total about once a second."""
-    totals = [int(row["Total Request Count"])
-              for row in rows_of(node.directory / "locust_stats_history.csv")]
+    totals = [
+        int(row["Total Request Count"])
+        for row in rows_of(node.directory / "locust_stats_history.csv")
+    ]
     intervals = ((begin, min(begin + 5, len(totals) - 1)) for begin in range(0, 30, 5))
-    return {f"rate until {begin + 5}": (totals[end] - totals[begin]) / (end - begin)
-            for begin, end in intervals}
+    return {
+        f"rate until {begin + 5}": (totals[end] - totals[begin]) / (end - begin)
+        for begin, end in intervals
+    }
 
 
 def metric_of(cluster, name):
-    return [float(re.search(rf"^quorate_{name} (\S+)", node.client().get("/metrics").body.decode(),
-                            re.M)[1]) for node in cluster.nodes.values()]
+    return [
+        float(
+            re.search(rf"^quorate_{name} (\S+)", node.client().get("/metrics").body.decode(), re.M)[
+                1
+            ]
+        )
+        for node in cluster.nodes.values()
+    ]
 
 
 def measure_published_load(cluster, node):
@@ -61,7 +97,7 @@ def measure_published_load(cluster, node):
     for name, (metric, scale) in counters.items():
         used = max(now - then for now, then in zip(metric_of(cluster, metric), before[name]))
         figures[name] = used * scale / seconds
-    figures["memory"] = max(metric_of(cluster, "process_resident_bytes")) / 2 ** 20
+    figures["memory"] = max(metric_of(cluster, "process_resident_bytes")) / 2**20
     return figures | rates_over_time(node)
 
 
@@ -71,8 +107,21 @@ def measure(directory, quick):
         with Cluster(directory / str(count), count=count) as cluster:
             cluster.start()
             node = cluster.wait_settled().leader() if count > 1 else cluster.leader()
-            subprocess.run([node.binary, "cache", "configure", "default", "--entries-max", "100",
-                            "--eviction", "lru", "--node", f"127.0.0.1:{node.http}"], check=True)
+            subprocess.run(
+                [
+                    node.binary,
+                    "cache",
+                    "configure",
+                    "default",
+                    "--entries-max",
+                    "100",
+                    "--eviction",
+                    "lru",
+                    "--node",
+                    f"127.0.0.1:{node.http}",
+                ],
+                check=True,
+            )
             if count == 3:
                 figures |= measure_published_load(cluster, node)
             unpaused = run_locust(node, 3 if quick else 30, pause=0)

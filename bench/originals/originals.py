@@ -4,6 +4,7 @@
 figures beside the published ones. It saves all figures after each step, and then writes all tables,
 both into the folder of --dir. The machine should be idle.
 """
+
 import argparse
 import contextlib
 import ctypes
@@ -19,8 +20,17 @@ import time
 import traceback
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path += [str(ROOT / folder) for folder in (
-    "bench", "bench/streams", "examples", "test/support", "test/streams", "clients/python")]
+sys.path += [
+    str(ROOT / folder)
+    for folder in (
+        "bench",
+        "bench/streams",
+        "examples",
+        "test/support",
+        "test/streams",
+        "clients/python",
+    )
+]
 
 import elixir_client  # noqa: E402
 import kafka_jobs  # noqa: E402
@@ -34,11 +44,15 @@ PR_SET_CHILD_SUBREAPER = 36
 
 def bench(*words):
     """Returns a step that runs `quorate bench` with these arguments."""
+
     def run(directory, quick):
         report = directory / "report.json"
-        subprocess.run([BINARY, "bench", *words, *["--quick"] * quick, "--dir", directory,
-                        "--json", report], check=True)
+        subprocess.run(
+            [BINARY, "bench", *words, *["--quick"] * quick, "--dir", directory, "--json", report],
+            check=True,
+        )
         return {row["id"]: row["value"] for row in json.loads(report.read_text())["rows"]}
+
     return run
 
 
@@ -49,16 +63,24 @@ STEPS = {
     "concord-unsynced": bench("embedded", "--only", "unsynced"),
     "concord-tail": bench("embedded", "--only", "tail"),
     "concord-elixir": elixir_client.measure,
-    "mesi-services": bench("services", "--only", "nodes1_stage,nodes1_saturated,nodes3_stage,"
-                           "nodes3_saturated,nodes3_hits"),
+    "mesi-services": bench(
+        "services",
+        "--only",
+        "nodes1_stage,nodes1_saturated,nodes3_stage,nodes3_saturated,nodes3_hits",
+    ),
     "mesi-latency": bench("services", "--only", "nodes1_paced,nodes3_paced,nodes3_failure"),
     "mesi-scaling": bench("services", "--only", "nodes5,nodes7,nodes9"),
     "locust": locust_run.measure,
-    "coordinator-operations": bench("redundancy", "--cluster-sizes", "1,3,5,7", "--runs", "1",
-                                    "--only", "operations"),
+    "coordinator-operations": bench(
+        "redundancy", "--cluster-sizes", "1,3,5,7", "--runs", "1", "--only", "operations"
+    ),
     "coordinator-usage": bench(
-        "redundancy", "--cluster-sizes", "1,3,5,7", "--only", "memory,usage,"
-        "pool_3,clients_3,clients_5,batch_3,failover,recovery_3,recovery_5"),
+        "redundancy",
+        "--cluster-sizes",
+        "1,3,5,7",
+        "--only",
+        "memory,usage,pool_3,clients_3,clients_5,batch_3,failover,recovery_3,recovery_5",
+    ),
     "coordinator-compaction": bench("redundancy", "--only", "compaction"),
     "coordinator-regions": bench("regions", "--only", "r2_,r30_,r70_"),
     "streams-kafka": kafka_jobs.measure,
@@ -92,8 +114,13 @@ def measure_step(name, options):
     others = max(0, round(100 * (1 - share)))
     if others > page.BUSY_PERCENT:
         print(f"WARNING: other programs used {others} % of the processors during {name}")
-    return {**describe_run(options.quick), "seconds": round(seconds), "other_load_percent": others,
-            "runs": options.runs, "figures": medians_of(runs)}
+    return {
+        **describe_run(options.quick),
+        "seconds": round(seconds),
+        "other_load_percent": others,
+        "runs": options.runs,
+        "figures": medians_of(runs),
+    }
 
 
 def save(results, path):
@@ -134,33 +161,55 @@ def publish(measured):
     page.PAGE.write_text(page.text_of(results))
     page.README.write_text(page.readme_of(results))
     plots.draw_all(page.figures_of(results), ROOT / "docs/images")
-    print(f"Wrote {page.PAGE.relative_to(ROOT)}. Check that the verdicts of its overview, of "
-          "docs/reports/originals.md and of README.md still hold.")
+    print(
+        f"Wrote {page.PAGE.relative_to(ROOT)}. Check that the verdicts of its overview, of "
+        "docs/reports/originals.md and of README.md still hold."
+    )
 
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench originals", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="use short loads")
-    parser.add_argument("--runs", type=int, default=3, choices=range(1, 100), metavar="N",
-                        help="take the median of N runs (default: 3)")
-    parser.add_argument("--only", nargs="+", choices=sorted({*page.HEADLINES, *STEPS}),
-                        default=[*page.HEADLINES], metavar="NAME",
-                        help="these systems or steps: %(choices)s")
+    parser.add_argument(
+        "--runs",
+        type=int,
+        default=3,
+        choices=range(1, 100),
+        metavar="N",
+        help="take the median of N runs (default: 3)",
+    )
+    parser.add_argument(
+        "--only",
+        nargs="+",
+        choices=sorted({*page.HEADLINES, *STEPS}),
+        default=[*page.HEADLINES],
+        metavar="NAME",
+        help="these systems or steps: %(choices)s",
+    )
     parser.add_argument("--resume", action="store_true", help="continue an interrupted run")
-    parser.add_argument("--write", action="store_true",
-                        help="also store the figures in bench/originals/results.json, and redraw")
-    parser.add_argument("--redraw", action="store_true",
-                        help="only write the pages and plots from that file")
-    parser.add_argument("--dir", type=lambda path: pathlib.Path(path).resolve(),
-                        default=ROOT / "build/bench-data", help="where the servers keep their data")
+    parser.add_argument(
+        "--write",
+        action="store_true",
+        help="also store the figures in bench/originals/results.json, and redraw",
+    )
+    parser.add_argument(
+        "--redraw", action="store_true", help="only write the pages and plots from that file"
+    )
+    parser.add_argument(
+        "--dir",
+        type=lambda path: pathlib.Path(path).resolve(),
+        default=ROOT / "build/bench-data",
+        help="where the servers keep their data",
+    )
     options = parser.parse_args()
     if options.redraw:
         publish({})
         return
     options.dir.mkdir(parents=True, exist_ok=True)
     results = {}
-    failed = measure(results, [name for name in STEPS if name.startswith(tuple(options.only))],
-                     options)
+    failed = measure(
+        results, [name for name in STEPS if name.startswith(tuple(options.only))], options
+    )
     for system in dict.fromkeys(name.partition("-")[0] for name in results):
         print(f"\n{system}\n{page.headlines_of(system, page.figures_of(results))}")
     (options.dir / "originals.md").write_text(page.tables_of(results))

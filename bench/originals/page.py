@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Writes the tables of docs/reports/originals-details.md, each between <!-- NAME --> and
 <!-- end -->, and the summary of these results in the README."""
+
 import math
 import pathlib
 import re
@@ -29,8 +30,11 @@ def shown(value):
 
 def verdicts_of(table, row, figures):
     """Returns, for each column that is compared, whether Quorate's figure is at least as good."""
-    return {column: row.better(ours, theirs) for column, ours, theirs in table.cells(row, figures)
-            if row.better and ours is not None and theirs is not None}
+    return {
+        column: row.better(ours, theirs)
+        for column, ours, theirs in table.cells(row, figures)
+        if row.better and ours is not None and theirs is not None
+    }
 
 
 def cell_of(ours, theirs):
@@ -52,8 +56,9 @@ def line_of(table, row, figures, busy=()):
 
 
 def markdown(head, lines):
-    return "".join(f"| {' | '.join(map(str, line))} |\n"
-                   for line in (head, ["---"] * len(head), *lines))
+    return "".join(
+        f"| {' | '.join(map(str, line))} |\n" for line in (head, ["---"] * len(head), *lines)
+    )
 
 
 def row_of(table, start):
@@ -70,8 +75,15 @@ def headline_of(table, start, column, figures):
 
 
 def headlines_of(system, figures):
-    return markdown(HEADLINES[system], [[headline_of(TABLES[name], start, column, figures)
-                                         for name, start, column in HEADLINES[system].values()]])
+    return markdown(
+        HEADLINES[system],
+        [
+            [
+                headline_of(TABLES[name], start, column, figures)
+                for name, start, column in HEADLINES[system].values()
+            ]
+        ],
+    )
 
 
 def runs_of(results):
@@ -82,23 +94,35 @@ def runs_of(results):
             lines.append([system, "not measured", *[""] * 5])
             continue
         others = max(step["other_load_percent"] for step in steps)
-        lines.append([system,
-                      *(", ".join(sorted({str(step[fact]) for step in steps}))
-                        for fact in ("machine", "size", "runs", "commit")),
-                      f"{sum(step['seconds'] for step in steps)} s",
-                      f"{others} %" + ": **busy**" * (others > BUSY_PERCENT)])
-    return markdown(["system", "host", "mode", "runs", "commit", "took",
-                     "other load, in the worst step"], lines)
+        lines.append(
+            [
+                system,
+                *(
+                    ", ".join(sorted({str(step[fact]) for step in steps}))
+                    for fact in ("machine", "size", "runs", "commit")
+                ),
+                f"{sum(step['seconds'] for step in steps)} s",
+                f"{others} %" + ": **busy**" * (others > BUSY_PERCENT),
+            ]
+        )
+    return markdown(
+        ["system", "host", "mode", "runs", "commit", "took", "other load, in the worst step"], lines
+    )
 
 
 def blocks_of(results):
     """Returns all tables, by name."""
     figures = figures_of(results)
-    busy = figures_of({name: step for name, step in results.items()
-                       if step["other_load_percent"] > BUSY_PERCENT})
-    blocks = {name: markdown([table.title, *table.columns.values(), "beaten"],
-                             [line_of(table, row, figures, busy) for row in table.rows])
-              for name, table in TABLES.items()} | {"runs": runs_of(results)}
+    busy = figures_of(
+        {name: step for name, step in results.items() if step["other_load_percent"] > BUSY_PERCENT}
+    )
+    blocks = {
+        name: markdown(
+            [table.title, *table.columns.values(), "beaten"],
+            [line_of(table, row, figures, busy) for row in table.rows],
+        )
+        for name, table in TABLES.items()
+    } | {"runs": runs_of(results)}
     return blocks | {system: headlines_of(system, figures) for system in HEADLINES}
 
 
@@ -110,8 +134,10 @@ def tables_of(results):
 def text_of(results):
     """Returns the page with these results in its tables."""
     blocks = blocks_of(results)
-    text = BLOCK.sub(lambda found: f"<!-- {found[1]} -->\n\n{blocks.pop(found[1])}\n<!-- end -->",
-                     PAGE.read_text())
+    text = BLOCK.sub(
+        lambda found: f"<!-- {found[1]} -->\n\n{blocks.pop(found[1])}\n<!-- end -->",
+        PAGE.read_text(),
+    )
     assert not blocks, f"{PAGE.name} has no place for {list(blocks)}"
     return text
 
@@ -119,8 +145,9 @@ def text_of(results):
 def pair_of(figures, name, start, column):
     """Returns our figure and the published one of a cell, as text."""
     table = TABLES[name]
-    [(ours, theirs)] = [cell[1:] for cell in table.cells(row_of(table, start), figures)
-                        if cell[0] == column]
+    [(ours, theirs)] = [
+        cell[1:] for cell in table.cells(row_of(table, start), figures) if cell[0] == column
+    ]
     return {"ours": shown(ours), "theirs": theirs and f"{theirs:,}"}
 
 
@@ -132,9 +159,16 @@ def readme_of(results):
         pair = pair_of(figures, *cell)
         lines.append(f"| {system} | {what} | {pair['theirs']}{unit} | {pair['ours']}{unit} |")
     lines += ["", "These are the main figures that Quorate does not reach:", ""]
-    lines += [textwrap.fill(text.format(**pair_of(figures, *cell)), 110, initial_indent="- ",
-                            subsequent_indent="  ", break_on_hyphens=False)
-              for text, cell in README_LOSSES]
+    lines += [
+        textwrap.fill(
+            text.format(**pair_of(figures, *cell)),
+            110,
+            initial_indent="- ",
+            subsequent_indent="  ",
+            break_on_hyphens=False,
+        )
+        for text, cell in README_LOSSES
+    ]
     text, count = SUMMARY.subn(lambda _: "\n".join([*lines, "", ""]), README.read_text(), 1)
     assert count == 1, "the README has no place for the comparison"
     return text

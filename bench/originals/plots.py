@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Draws the plots of docs/reports/originals-details.md from the rows of its tables."""
+
 from matplotlib import ticker
 from matplotlib.figure import Figure
 
@@ -11,10 +12,15 @@ TITLES = {LOWER: "lower is better", HIGHER: "higher is better", None: "the loads
 IMAGES = {
     "concord": [("concord-latency", (0, 3, 6), "nodes"), ("concord-rate", (0, 1), "nodes")],
     "mesi": [("mesi-rate", (row,), "nodes") for row in range(3)],
-    "locust": [("locust-percentiles", (0,), "percentile"),
-               ("locust-time", (0,), "seconds since the start")],
-    "coordinator": [("coordinator-latency", (1, 3), "nodes"), ("coordinator-rate", (1, 3), "nodes"),
-                    ("coordinator-failover", (0, 1), "nodes")],
+    "locust": [
+        ("locust-percentiles", (0,), "percentile"),
+        ("locust-time", (0,), "seconds since the start"),
+    ],
+    "coordinator": [
+        ("coordinator-latency", (1, 3), "nodes"),
+        ("coordinator-rate", (1, 3), "nodes"),
+        ("coordinator-failover", (0, 1), "nodes"),
+    ],
     "streams": [("streams-latency", (0, 1, 2), "percentile")],
 }
 
@@ -58,12 +64,18 @@ def draw_hit_rates(axes, figures):
 def draw_routes(axes, figures):
     table = TABLES["locust-routes"]
     _, ours, theirs = zip(*table.cells(table.rows[0], figures))
-    for shift, values, label, colour in ((-0.2, theirs, "published", "grey"),
-                                         (0.2, ours, "measured", "C0")):
+    for shift, values, label, colour in (
+        (-0.2, theirs, "published", "grey"),
+        (0.2, ours, "measured", "C0"),
+    ):
         if None in values:
             continue
-        axes.bar_label(axes.bar([at + shift for at in range(len(values))], values, 0.4,
-                                label=label, color=colour), fmt="%.2g")
+        axes.bar_label(
+            axes.bar(
+                [at + shift for at in range(len(values))], values, 0.4, label=label, color=colour
+            ),
+            fmt="%.2g",
+        )
     axes.set_xticks(range(len(ours)), [name.replace(" ", "\n") for name in table.columns.values()])
     finish(axes, "route", "mean latency, ms")
 

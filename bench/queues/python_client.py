@@ -5,6 +5,7 @@
 50 producers and 100 consumers share 10 queues, as threads and then as asyncio tasks. To measure
 another release, set QUORATE_BINARY, and put its client into PYTHONPATH.
 """
+
 import argparse
 import asyncio
 import concurrent.futures
@@ -70,20 +71,26 @@ def seconds_of_nodes(cluster):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=10)
-    parser.add_argument("--ack-each", action="store_true",
-                        help="call message.ack() instead of passing `ack` to receive()")
+    parser.add_argument(
+        "--ack-each",
+        action="store_true",
+        help="call message.ack() instead of passing `ack` to receive()",
+    )
     options = parser.parse_args()
     loads = {"threads": with_threads, "asyncio": lambda *given: asyncio.run(with_tasks(*given))}
-    with tempfile.TemporaryDirectory(dir=".") as folder, \
-            Cluster(pathlib.Path(folder, "cluster").resolve()) as cluster:
+    with (
+        tempfile.TemporaryDirectory(dir=".") as folder,
+        Cluster(pathlib.Path(folder, "cluster").resolve()) as cluster,
+    ):
         nodes = [f"{node.host}:{node.http}" for node in cluster.start().wait_settled().running()]
         for name, load in loads.items():
             before = seconds_of_nodes(cluster)
             queues = load(nodes, time.monotonic() + options.seconds, options.ack_each)
             used = seconds_of_nodes(cluster) - before
             sent = sum(each["produced"] for each in queues)
-            if any(not each["produced"] == each["delivered"] == each["acknowledged"]
-                   for each in queues):
+            if any(
+                not each["produced"] == each["delivered"] == each["acknowledged"] for each in queues
+            ):
                 sys.exit(f"not every message was delivered once and acknowledged: {queues}")
             print(f"{name}: {used * 1e6 / sent:.0f} us for each of {sent} messages")
 

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs a local Apache Flink cluster: for the benches, for tests, and for `./dev up --flink`.
 
-    flink.py install        downloads Flink
-    flink.py DIRECTORY      runs two task managers and a gateway, on Flink's usual ports
+flink.py install        downloads Flink
+flink.py DIRECTORY      runs two task managers and a gateway, on Flink's usual ports
 """
+
 import contextlib
 import json
 import os
@@ -26,8 +27,12 @@ PYTHON = FETCHED / "bin/python"
 VERSION = "2.3.0"
 CLASSES = "org.apache.flink"
 # Libraries that the Python package lacks: the Kafka connector, the parts of the SQL client, DuckDB.
-JARS = (f"{CLASSES}:flink-sql-connector-kafka:5.0.0-2.2", f"{CLASSES}:flink-sql-gateway:{VERSION}",
-        f"{CLASSES}:flink-sql-gateway-api:{VERSION}", "org.duckdb:duckdb_jdbc:2.0.0.0")
+JARS = (
+    f"{CLASSES}:flink-sql-connector-kafka:5.0.0-2.2",
+    f"{CLASSES}:flink-sql-gateway:{VERSION}",
+    f"{CLASSES}:flink-sql-gateway-api:{VERSION}",
+    "org.duckdb:duckdb_jdbc:2.0.0.0",
+)
 OUR_SOURCES = ROOT / "programs/stream/flink/java"
 START_WITHIN = 90
 JOB_WITHIN = 600
@@ -59,8 +64,19 @@ io.tmp.dirs: {directory}/tmp
 # The SQL client and the gateway look for YARN's classes. On Java 25, verifying those fails without
 # Hadoop, with an error that Flink does not catch.
 SQL_OPTIONS = ["-Xmx512m", "-Xverify:none"]
-OPENED = ("lang", "lang.reflect", "net", "io", "nio", "text", "time", "util", "util.concurrent",
-          "util.concurrent.atomic", "util.concurrent.locks")
+OPENED = (
+    "lang",
+    "lang.reflect",
+    "net",
+    "io",
+    "nio",
+    "text",
+    "time",
+    "util",
+    "util.concurrent",
+    "util.concurrent.atomic",
+    "util.concurrent.locks",
+)
 
 
 class Missing(Exception):
@@ -71,8 +87,9 @@ def install_step(title, *words):
     """Shows the downloads of pip, and the elapsed time whenever a step is silent for a while."""
     print(f"flink: {title}", file=sys.stderr, flush=True)
     begin, output = time.monotonic(), b""
-    with subprocess.Popen(words, cwd=FETCHED, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          bufsize=0) as step:
+    with subprocess.Popen(
+        words, cwd=FETCHED, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, bufsize=0
+    ) as step:
         while True:
             if not select.select([step.stdout], [], [], PROGRESS_SECONDS)[0]:
                 print(f"flink:   {time.monotonic() - begin:.0f} s", file=sys.stderr, flush=True)
@@ -96,13 +113,29 @@ def fetch():
     if not (libraries / f"flink-dist-{VERSION}.jar").exists():
         FETCHED.mkdir(parents=True, exist_ok=True)
         install_step(f"creating {FETCHED}", sys.executable, "-m", "venv", ".")
-        install_step(f"installing Apache Flink {VERSION}, about 300 MB", PYTHON, "-u", "-m", "pip",
-                     "install", "--progress-bar", "off", f"apache-flink-libraries=={VERSION}")
+        install_step(
+            f"installing Apache Flink {VERSION}, about 300 MB",
+            PYTHON,
+            "-u",
+            "-m",
+            "pip",
+            "install",
+            "--progress-bar",
+            "off",
+            f"apache-flink-libraries=={VERSION}",
+        )
     for jar in JARS:
         name = "-".join(jar.split(":")[1:]) + ".jar"
         if not (libraries / name).exists():
-            install_step(f"downloading {name}", "mvn", "-q", "-B", "dependency:copy",
-                         f"-Dartifact={jar}", f"-DoutputDirectory={libraries}")
+            install_step(
+                f"downloading {name}",
+                "mvn",
+                "-q",
+                "-B",
+                "dependency:copy",
+                f"-Dartifact={jar}",
+                f"-DoutputDirectory={libraries}",
+            )
     ours = libraries / "quorate-flink.jar"
     changed = max(source.stat().st_mtime for source in OUR_SOURCES.rglob("*"))
     if not ours.exists() or ours.stat().st_mtime < changed:
@@ -129,20 +162,36 @@ class Flink:
         self.slots = managers * int(config["taskmanager.numberOfTaskSlots"])
         self.log = open(directory / "log", "ab")
         self.processes = []
-        self.opened = ["--add-exports=java.base/sun.net.util=ALL-UNNAMED",
-                       "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED"]
+        self.opened = [
+            "--add-exports=java.base/sun.net.util=ALL-UNNAMED",
+            "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED",
+        ]
         self.opened += [f"--add-opens=java.base/java.{name}=ALL-UNNAMED" for name in OPENED]
 
     def java(self, options, program, *arguments, path="lib/*"):
         # DuckDB's driver unpacks its library into java.io.tmpdir, where a killed process leaves it.
-        return ["java", *options, *self.options, "-XX:+UseSerialGC", *self.opened,
-                f"-Djava.io.tmpdir={self.directory}/tmp", "-cp", path,
-                f"{CLASSES}.{program}", *arguments]
+        return [
+            "java",
+            *options,
+            *self.options,
+            "-XX:+UseSerialGC",
+            *self.opened,
+            f"-Djava.io.tmpdir={self.directory}/tmp",
+            "-cp",
+            path,
+            f"{CLASSES}.{program}",
+            *arguments,
+        ]
 
     def start(self, command):
-        process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *command], cwd=self.home,
-                                   env=self.environment(), stdout=self.log, stderr=self.log,
-                                   start_new_session=True)
+        process = subprocess.Popen(
+            ["setpriv", "--pdeathsig", "KILL", *command],
+            cwd=self.home,
+            env=self.environment(),
+            stdout=self.log,
+            stderr=self.log,
+            start_new_session=True,
+        )
         self.processes.append(process)
         return process
 
@@ -160,19 +209,43 @@ class Flink:
 
     def __enter__(self):
         sizes = subprocess.run(
-            ["java", "-cp", "bin/bash-java-utils.jar:lib/*",
-             f"{CLASSES}.runtime.util.bash.BashJavaUtils", "GET_TM_RESOURCE_PARAMS",
-             "--configDir", self.conf],
-            cwd=self.home, env=self.environment(), capture_output=True, text=True, check=False)
-        found = [line.split(":", 1)[1].split() for line in sizes.stdout.splitlines()
-                 if line.startswith("BASH_JAVA_UTILS_EXEC_RESULT:")]
+            [
+                "java",
+                "-cp",
+                "bin/bash-java-utils.jar:lib/*",
+                f"{CLASSES}.runtime.util.bash.BashJavaUtils",
+                "GET_TM_RESOURCE_PARAMS",
+                "--configDir",
+                self.conf,
+            ],
+            cwd=self.home,
+            env=self.environment(),
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        found = [
+            line.split(":", 1)[1].split()
+            for line in sizes.stdout.splitlines()
+            if line.startswith("BASH_JAVA_UTILS_EXEC_RESULT:")
+        ]
         if len(found) != 2:
             raise Missing("Flink did not tell its memory settings: " + sizes.stderr[-300:])
-        self.job_manager = self.start(self.java(
-            ["-Xmx512m"], "runtime.entrypoint.StandaloneSessionClusterEntrypoint", "--configDir",
-            str(self.conf)))
-        self.manager_command = self.java(found[0], "runtime.taskexecutor.TaskManagerRunner",
-                                         "--configDir", str(self.conf), *found[1])
+        self.job_manager = self.start(
+            self.java(
+                ["-Xmx512m"],
+                "runtime.entrypoint.StandaloneSessionClusterEntrypoint",
+                "--configDir",
+                str(self.conf),
+            )
+        )
+        self.manager_command = self.java(
+            found[0],
+            "runtime.taskexecutor.TaskManagerRunner",
+            "--configDir",
+            str(self.conf),
+            *found[1],
+        )
         self.managers = [self.start(self.manager_command) for _ in range(self.count)]
         deadline = time.monotonic() + START_WITHIN
         while self.free_slots() < self.slots:
@@ -203,9 +276,14 @@ class Flink:
     def gateway(self, port=None):
         """Starts the gateway to which jobs are submitted as SQL, and returns its address."""
         port = port or free_port()
-        self.start(self.java(SQL_OPTIONS, "table.gateway.SqlGateway",
-                             "-Dsql-gateway.endpoint.rest.address=127.0.0.1",
-                             f"-Dsql-gateway.endpoint.rest.port={port}"))
+        self.start(
+            self.java(
+                SQL_OPTIONS,
+                "table.gateway.SqlGateway",
+                "-Dsql-gateway.endpoint.rest.address=127.0.0.1",
+                f"-Dsql-gateway.endpoint.rest.port={port}",
+            )
+        )
         deadline = time.monotonic() + START_WITHIN
         while True:
             try:
@@ -243,10 +321,15 @@ class Flink:
         path = self.directory / "job.sql"
         path.write_text("SET 'table.dml-sync' = 'true';\n" + script)
         begin = self.processor_time()
-        done = subprocess.run(self.java(SQL_OPTIONS, "table.client.SqlClient", "-f", str(path),
-                                        path="lib/*:opt/*"),
-                              cwd=self.home, env=self.environment(), capture_output=True, text=True,
-                              timeout=JOB_WITHIN, check=False)
+        done = subprocess.run(
+            self.java(SQL_OPTIONS, "table.client.SqlClient", "-f", str(path), path="lib/*:opt/*"),
+            cwd=self.home,
+            env=self.environment(),
+            capture_output=True,
+            text=True,
+            timeout=JOB_WITHIN,
+            check=False,
+        )
         if done.returncode != 0 or "[ERROR]" in done.stdout:
             raise RuntimeError("Flink refused the job: " + done.stdout[-500:])
         return self.processor_time() - begin
@@ -254,8 +337,11 @@ class Flink:
 
 def serve(directory):
     with Flink(directory, 2, LOCAL_SETTINGS + "rest.port: 8081\n") as cluster:
-        print(f"Flink is ready: --runner flink={cluster.gateway(8083)}\n"
-              f"Its web interface is at http://127.0.0.1:{cluster.rest}", flush=True)
+        print(
+            f"Flink is ready: --runner flink={cluster.gateway(8083)}\n"
+            f"Its web interface is at http://127.0.0.1:{cluster.rest}",
+            flush=True,
+        )
         while True:
             time.sleep(1)
             cluster.replace_dead_managers()

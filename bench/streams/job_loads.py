@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Prepares topics for examples/benchmark_jobs.py, submits its jobs, and sums their results."""
+
 import itertools
 import json
 

@@ -5,6 +5,7 @@
 Rates are rows per CPU second, summed over all threads, so other load barely affects them. Latencies
 need an idle machine.
 """
+
 import argparse
 import json
 import os
@@ -20,9 +21,10 @@ import threading
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-sys.path[:0] = [str(ROOT / folder)
-                for folder in ("bench/streams", "examples", "test/support", "test/streams",
-                               "clients/python")]
+sys.path[:0] = [
+    str(ROOT / folder)
+    for folder in ("bench/streams", "examples", "test/support", "test/streams", "clients/python")
+]
 
 import flink  # noqa: E402
 import kafka_broker  # noqa: E402
@@ -53,8 +55,13 @@ AUCTIONS = """CREATE TABLE bid (auction BIGINT, date_time TIMESTAMP)
         values = '(hash(n) >> 33)::BIGINT % 10000,
                   make_timestamp(1767225600000000 + n * 1000000 // {rate})');"""
 
-FLINK_TABLE = f"""CREATE TABLE bid {COLUMNS.format("(3)", '''
-  , WATERMARK FOR date_time AS date_time - INTERVAL '4' SECOND''')} (
+FLINK_TABLE = f"""CREATE TABLE bid {
+    COLUMNS.format(
+        "(3)",
+        '''
+  , WATERMARK FOR date_time AS date_time - INTERVAL '4' SECOND''',
+    )
+} (
   'connector' = 'kafka', 'topic' = 'bid', 'properties.bootstrap.servers' = '{{brokers}}',
   'scan.startup.mode' = 'earliest-offset', 'scan.bounded.mode' = 'latest-offset',
   'format' = 'json', 'json.timestamp-format.standard' = 'SQL');
@@ -97,9 +104,12 @@ class Report:
 
     def __init__(self, only):
         self.only = only
-        self.facts = {"processor": platform.processor() or platform.machine(),
-                      "cores": str(os.cpu_count()), "kernel": platform.release(),
-                      "flink": flink.VERSION}
+        self.facts = {
+            "processor": platform.processor() or platform.machine(),
+            "cores": str(os.cpu_count()),
+            "kernel": platform.release(),
+            "flink": flink.VERSION,
+        }
         self.rows = []
         print("bench streams: SQL over events")
         for name, value in self.facts.items():
@@ -124,11 +134,23 @@ class Report:
         figure_of = f"{value:,.0f}" if value >= 1000 else f"{value:.3g}"
         wanted = "none" if bar is None else f"{bar:,}"
         judged = "yes" if ok else "NO"
-        print(f"{name:18} {figure_of:>14} {unit:10} {sign:>3}{wanted:>11}  {judged:4} {what}",
-              flush=True)
-        self.rows.append({"id": name, "what": what, "value": value, "unit": unit, "bar": bar,
-                          "better": "lower" if lower else "higher", "ok": ok, "note": "",
-                          "proof": f"{found} {things}"})
+        print(
+            f"{name:18} {figure_of:>14} {unit:10} {sign:>3}{wanted:>11}  {judged:4} {what}",
+            flush=True,
+        )
+        self.rows.append(
+            {
+                "id": name,
+                "what": what,
+                "value": value,
+                "unit": unit,
+                "bar": bar,
+                "better": "lower" if lower else "higher",
+                "ok": ok,
+                "note": "",
+                "proof": f"{found} {things}",
+            }
+        )
 
 
 def engine(directory, command, *scripts, options=(), program=ENGINE):
@@ -140,8 +162,13 @@ def engine(directory, command, *scripts, options=(), program=ENGINE):
             script = directory / f"script{number}.sql"
         paths.append(script)
     shutil.rmtree(directory / "state", ignore_errors=True)
-    done = subprocess.run([program, command, *options, *paths], cwd=directory, capture_output=True,
-                          text=True, check=False)
+    done = subprocess.run(
+        [program, command, *options, *paths],
+        cwd=directory,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     if done.returncode != 0:
         sys.exit(f"bench: quorate stream {command} failed: {done.stderr}")
     return done.stdout
@@ -156,8 +183,9 @@ def rows_read(text, expected):
 
 
 def bids(events, density=50_000, more=""):
-    return (f"CREATE TABLE bid {COLUMNS.format('', '')} "
-            + NEXMARK.format(events=events, density=density, more=more))
+    return f"CREATE TABLE bid {COLUMNS.format('', '')} " + NEXMARK.format(
+        events=events, density=density, more=more
+    )
 
 
 def kept(directory, interval):
@@ -184,19 +212,35 @@ def measure_nexmark(report, directory, broker, events, options):
     broker.create("bid")
     topic = f"connector = 'kafka', brokers = '{broker.address}', topic = 'bid'"
     filling = bids(events).replace("TABLE bid", "TABLE made")
-    engine(directory, "run", f"{filling} CREATE TABLE bid {COLUMNS.format('', '')} ({topic});"
-                             "INSERT INTO bid SELECT * FROM made;")
-    table = (f"CREATE TABLE bid {COLUMNS.format('', '')} ({topic}, stop = 'latest',"
-             " watermark = 'date_time - INTERVAL 4 SECOND');")
+    engine(
+        directory,
+        "run",
+        f"{filling} CREATE TABLE bid {COLUMNS.format('', '')} ({topic});"
+        "INSERT INTO bid SELECT * FROM made;",
+    )
+    table = (
+        f"CREATE TABLE bid {COLUMNS.format('', '')} ({topic}, stop = 'latest',"
+        " watermark = 'date_time - INTERVAL 4 SECOND');"
+    )
     for query, bar in (("q0", 900_000), ("q5", 800_000)) * options.runs:
         turns = [(f"kafka_{query}", ENGINE, bar)]
         turns += [(f"kafka_{query}_old", options.old, None)] if options.old else []
         for name, program, target in turns if report.wants(f"kafka_{query}") else []:
-            text = engine(directory, "bench", table, QUERIES / f"{query}.sql",
-                          options=kept(directory, 1000), program=program)
-            report.add(name, figure(text, "rows per processor second"), (RATE, target),
-                       f"{query} of Nexmark, from a Kafka topic of JSON",
-                       proof=rows_read(text, events * 46 // 50))
+            text = engine(
+                directory,
+                "bench",
+                table,
+                QUERIES / f"{query}.sql",
+                options=kept(directory, 1000),
+                program=program,
+            )
+            report.add(
+                name,
+                figure(text, "rows per processor second"),
+                (RATE, target),
+                f"{query} of Nexmark, from a Kafka topic of JSON",
+                proof=rows_read(text, events * 46 // 50),
+            )
 
 
 def measure_sums(report, directory, broker, events):
@@ -206,14 +250,22 @@ def measure_sums(report, directory, broker, events):
     topic = f"""CREATE TABLE orders (customer BIGINT, amount BIGINT)
       WITH (connector = 'kafka', brokers = '{broker.address}'"""
     table = topic + ", stop = 'latest');"
-    engine(directory, "run", f"""{topic}); CREATE TABLE made (n BIGINT)
+    engine(
+        directory,
+        "run",
+        f"""{topic}); CREATE TABLE made (n BIGINT)
       WITH (connector = 'generator', values = 'n', rows = {events});
-      INSERT INTO orders SELECT n * 7919 % {keys}, n % 100 FROM made;""")
+      INSERT INTO orders SELECT n * 7919 % {keys}, n % 100 FROM made;""",
+    )
     if report.wants("kafka_sum"):
         text = engine(directory, "bench", table + OUR_SUMS + SUMS, options=kept(directory, 1000))
-        report.add("kafka_sum", figure(text, "rows per processor second"), (RATE, None),
-                   f"a running sum over {keys:,} keys, from a Kafka topic of JSON",
-                   proof=rows_read(text, events))
+        report.add(
+            "kafka_sum",
+            figure(text, "rows per processor second"),
+            (RATE, None),
+            f"a running sum over {keys:,} keys, from a Kafka topic of JSON",
+            proof=rows_read(text, events),
+        )
     return FLINK_SUMS.format(brokers=broker.address) + SUMS
 
 
@@ -223,52 +275,92 @@ def measure_flink(report, directory, jobs, runs):
             cluster.run(next(iter(jobs.values()))[0])  # warms up the JVM
             for query, (job, rows) in [*jobs.items()] * runs:
                 before = cluster.finished_jobs()
-                report.add(f"flink_{query}", rows / cluster.run(job), (RATE, None),
-                           f"the same in Apache Flink {flink.VERSION}, only its task manager",
-                           proof=("jobs that have read their topic to its end",
-                                  cluster.finished_jobs() - before, 1))
+                report.add(
+                    f"flink_{query}",
+                    rows / cluster.run(job),
+                    (RATE, None),
+                    f"the same in Apache Flink {flink.VERSION}, only its task manager",
+                    proof=(
+                        "jobs that have read their topic to its end",
+                        cluster.finished_jobs() - before,
+                        1,
+                    ),
+                )
     except flink.Missing as lack:
         print(f"Apache Flink is not measured: {lack}")
 
 
 def measure_memory(report, directory, events):
     """Returns the throughput in rows per second of wall time."""
-    text = engine(directory, "bench", bids(events), QUERIES / "q5.sql",
-                  options=kept(directory, 200))
-    report.add("memory_q5", figure(text.split("without them")[-1], "rows per processor second"),
-               (RATE, 8_000_000), "q5 from a generator, whose own time is not counted, with "
-               "checkpoints every 200 ms on disk", proof=rows_read(text, events * 46 // 50))
+    text = engine(
+        directory, "bench", bids(events), QUERIES / "q5.sql", options=kept(directory, 200)
+    )
+    report.add(
+        "memory_q5",
+        figure(text.split("without them")[-1], "rows per processor second"),
+        (RATE, 8_000_000),
+        "q5 from a generator, whose own time is not counted, with checkpoints every 200 ms on disk",
+        proof=rows_read(text, events * 46 // 50),
+    )
     return int(figure(text, "rows in") / figure(text, "s, "))
 
 
 def measure_latency(report, directory, rate, seconds):
     """Uses the conditions of Hazelcast Jet's published benchmark, with the keys of Nexmark."""
     tables = {
-        "latency": (AUCTIONS.format(rows=rate * seconds, rate=rate), rate * seconds,
-                    f"q5 over 10,000 auctions, {rate:,} bids a second, half of what it can"),
-        "latency_new": (bids(rate * seconds, rate, f", rows_per_second = {rate}"),
-                        rate * seconds * 46 // 50,
-                        f"the same with {rate * 3 // 46:,} new auctions a second, as Nexmark has "
-                        "them: a window that closes has millions of groups")}
+        "latency": (
+            AUCTIONS.format(rows=rate * seconds, rate=rate),
+            rate * seconds,
+            f"q5 over 10,000 auctions, {rate:,} bids a second, half of what it can",
+        ),
+        "latency_new": (
+            bids(rate * seconds, rate, f", rows_per_second = {rate}"),
+            rate * seconds * 46 // 50,
+            f"the same with {rate * 3 // 46:,} new auctions a second, as Nexmark has "
+            "them: a window that closes has millions of groups",
+        ),
+    }
     for name, (table, rows, what) in tables.items():
         if report.wants(f"{name}_p99", f"{name}_p999"):
-            text = engine(directory, "bench", table, QUERIES / "q5.sql",
-                          options=kept(directory, 200))
-            report.add(f"{name}_p99", figure(text, r"ms \(p99\)"), ("ms", 10),
-                       f"{what}; from the generator to the sink", proof=rows_read(text, rows))
-            report.add(f"{name}_p999", figure(text, r"ms \(p99.9\)"), ("ms", 30),
-                       f"{what}; from the generator to the sink", proof=rows_read(text, rows))
+            text = engine(
+                directory, "bench", table, QUERIES / "q5.sql", options=kept(directory, 200)
+            )
+            report.add(
+                f"{name}_p99",
+                figure(text, r"ms \(p99\)"),
+                ("ms", 10),
+                f"{what}; from the generator to the sink",
+                proof=rows_read(text, rows),
+            )
+            report.add(
+                f"{name}_p999",
+                figure(text, r"ms \(p99.9\)"),
+                ("ms", 30),
+                f"{what}; from the generator to the sink",
+                proof=rows_read(text, rows),
+            )
 
 
 def measure_state(report, directory):
-    text = engine(directory, "bench", ROOT / "bench/streams/large_state.sql",
-                  options=kept(directory, 1000))
+    text = engine(
+        directory, "bench", ROOT / "bench/streams/large_state.sql", options=kept(directory, 1000)
+    )
     what = "1.6 GB of state, of which up to 5 % have changed"
     proof = rows_read(text, 48_000_000)
-    report.add("checkpoint", figure(text.split("complete after")[1], "ms on average"), ("ms", 1000),
-               "a checkpoint on average, with the first ones, which hold all; " + what, proof)
-    report.add("checkpoint_pause", figure(text, "ms at most, and was complete"), ("ms", 5),
-               "the job stops for it at most; " + what, proof)
+    report.add(
+        "checkpoint",
+        figure(text.split("complete after")[1], "ms on average"),
+        ("ms", 1000),
+        "a checkpoint on average, with the first ones, which hold all; " + what,
+        proof,
+    )
+    report.add(
+        "checkpoint_pause",
+        figure(text, "ms at most, and was complete"),
+        ("ms", 5),
+        "the job stops for it at most; " + what,
+        proof,
+    )
 
 
 BEATS = """
@@ -307,9 +399,13 @@ def measure_kills(report, directory, kills):
             busy[0].wait()
             workers.start()
         client.close()
-    report.add("worker_killed", max(gaps), ("s", 2),
-               f"a worker is killed: until the results go on, the longest of {kills}",
-               proof=("kills after which a new result was read", went_on, kills))
+    report.add(
+        "worker_killed",
+        max(gaps),
+        ("s", 2),
+        f"a worker is killed: until the results go on, the longest of {kills}",
+        proof=("kills after which a new result was read", went_on, kills),
+    )
 
 
 PYTHON_CALL = """
@@ -326,26 +422,52 @@ SELECT sum(cost(item, n)) AS total FROM t;
 def measure_python(report, directory, rows):
     """The time includes both the engine and Python, and their startup."""
     job = streams.Job("steps")
-    events = job.source("t", {"n": int, "kind": str, "text": str}, connector="generator", rows=rows,
-                        values="n, 'kind ' || n % 10, repeat('x', 80) || n")
-    (events.map(lambda row: {**row, "kind": row["kind"].upper()})
-     .filter(lambda row: row["kind"] != "KIND 0").key_by().aggregate(total=streams.count()).print())
-    jobs = {"python_call": (PYTHON_CALL.format(rows=rows), 6 * rows + rows * (rows - 1) // 2,
-                            "a function in Python of a text and a number"),
-            "python_steps": (job.sql(), rows * 9 // 10,
-                             "map and filter of the Python client, over rows of 100 bytes")}
+    events = job.source(
+        "t",
+        {"n": int, "kind": str, "text": str},
+        connector="generator",
+        rows=rows,
+        values="n, 'kind ' || n % 10, repeat('x', 80) || n",
+    )
+    (
+        events.map(lambda row: {**row, "kind": row["kind"].upper()})
+        .filter(lambda row: row["kind"] != "KIND 0")
+        .key_by()
+        .aggregate(total=streams.count())
+        .print()
+    )
+    jobs = {
+        "python_call": (
+            PYTHON_CALL.format(rows=rows),
+            6 * rows + rows * (rows - 1) // 2,
+            "a function in Python of a text and a number",
+        ),
+        "python_steps": (
+            job.sql(),
+            rows * 9 // 10,
+            "map and filter of the Python client, over rows of 100 bytes",
+        ),
+    }
     for name, (script, total, what) in jobs.items():
         before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
         text = engine(directory, "run", script, options=["--python", sys.executable])
         took = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
-        report.add(name, rows / took, (RATE, 200_000), what + "; both processes count",
-                   proof=("as the total", json.loads(text.splitlines()[-1])["total"], total))
+        report.add(
+            name,
+            rows / took,
+            (RATE, 200_000),
+            what + "; both processes count",
+            proof=("as the total", json.loads(text.splitlines()[-1])["total"], total),
+        )
 
 
-TOTALS = """
+TOTALS = (
+    """
 CREATE TABLE orders (customer BIGINT, amount BIGINT) WITH (connector = 'queue', queue = '{name}');
 CREATE TABLE {name} (customer BIGINT, total BIGINT) WITH (connector = 'keys', value = 'total');
-INSERT INTO {name} """ + SUMS
+INSERT INTO {name} """
+    + SUMS
+)
 CUSTOMERS = 100  # each batch has one order per customer
 BATCHES_PER_SECOND = 100
 
@@ -361,6 +483,7 @@ def delays_of(queue, total, batches):
         for moment in moments:
             time.sleep(max(moment - time.monotonic(), 0))
             queue.send_many(orders)
+
     senders = [threading.Thread(target=send, args=(due[i::4],)) for i in range(4)]
     for sender in senders:
         sender.start()
@@ -368,7 +491,7 @@ def delays_of(queue, total, batches):
     while len(delays) < batches:
         assert time.monotonic() < due[-1] + 60, "the totals are not complete"
         seen = total() - 1
-        delays += [time.monotonic() - moment for moment in due[len(delays):seen]]
+        delays += [time.monotonic() - moment for moment in due[len(delays) : seen]]
         time.sleep(0.002)
     for sender in senders:
         sender.join()
@@ -385,18 +508,30 @@ def measure_freshness(report, directory, batches):
             (directory / f"{name}.sql").write_text(TOTALS.format(name=name))
             done = quorate(cluster, "submit", directory / f"{name}.sql", "--interval", interval)
             assert done.returncode == 0, done.stderr
-            with Queue(name, f"127.0.0.1:{node.http}") as queue, \
-                    redis.Redis(port=node.resp) as keys:
+            with (
+                Queue(name, f"127.0.0.1:{node.http}") as queue,
+                redis.Redis(port=node.resp) as keys,
+            ):
+
                 def total(customer=CUSTOMERS - 1):
                     return int(keys.get(f"{name}:{customer}") or 0)
+
                 delays = delays_of(queue, total, batches)
                 wait_until(lambda: all(total(one) > batches for one in range(CUSTOMERS)))
-                proof = ("events in the totals", sum(map(total, range(CUSTOMERS))),
-                         (batches + 1) * CUSTOMERS)
+                proof = (
+                    "events in the totals",
+                    sum(map(total, range(CUSTOMERS))),
+                    (batches + 1) * CUSTOMERS,
+                )
             quorate(cluster, "cancel", name)
-            report.add(f"{name}_p99", delays[len(delays) * 99 // 100] * 1000, ("ms", bar),
-                       "10,000 events a second enter a queue: until the total with an event can be "
-                       f"read as a key, with checkpoints every {interval}", proof)
+            report.add(
+                f"{name}_p99",
+                delays[len(delays) * 99 // 100] * 1000,
+                ("ms", bar),
+                "10,000 events a second enter a queue: until the total with an event can be "
+                f"read as a key, with checkpoints every {interval}",
+                proof,
+            )
 
 
 def measure_start(report, directory, times):
@@ -405,15 +540,24 @@ def measure_start(report, directory, times):
     took, right = [], 0
     for _ in range(times):
         begin = time.monotonic()
-        with subprocess.Popen([ENGINE, "run", "first.sql"], cwd=directory, stdin=subprocess.PIPE,
-                              stdout=subprocess.PIPE) as process:
+        with subprocess.Popen(
+            [ENGINE, "run", "first.sql"],
+            cwd=directory,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        ) as process:
             process.stdin.write(b'{"a": 1}\n')
             process.stdin.flush()
             right += process.stdout.readline() == b'{"b":2}\n'
             took.append(time.monotonic() - begin)
             process.stdin.close()
-    report.add("first_result", min(took), ("s", 0.2), "from the start of the program",
-               proof=("right results", right, times))
+    report.add(
+        "first_result",
+        min(took),
+        ("s", 0.2),
+        "from the start of the program",
+        proof=("right results", right, times),
+    )
 
 
 def measure_slow_paths(report, directory, options):
@@ -427,8 +571,9 @@ def measure_slow_paths(report, directory, options):
         return
     with kafka_broker.Broker(directory / "slow_paths") as broker:
         if backlog:
-            slow_paths.measure_backlog(report, directory, broker,
-                                       200_000 if options.quick else 2_000_000, options.old)
+            slow_paths.measure_backlog(
+                report, directory, broker, 200_000 if options.quick else 2_000_000, options.old
+            )
         if eager:
             slow_paths.measure_eager_delivery(report, directory, broker, 2 if options.quick else 8)
 
@@ -436,6 +581,7 @@ def measure_slow_paths(report, directory, options):
 def measure_all(report, directory, options):
     def sized(full, quick, smallest):
         return smallest if options.smallest else quick if options.quick else full
+
     events = sized(4_000_000, 500_000, 5_000)
     if report.wants("first_result"):
         measure_start(report, directory, sized(5, 5, 1))
@@ -456,8 +602,17 @@ def measure_all(report, directory, options):
         return
     try:
         measure_slow_paths(report, directory, options)
-        if report.wants("kafka_q0", "kafka_q5", "kafka_sum", "flink_q0", "flink_q5", "flink_sum",
-                        "pipeline_p99", "pipeline_bare_p99", "pipeline_ratio"):
+        if report.wants(
+            "kafka_q0",
+            "kafka_q5",
+            "kafka_sum",
+            "flink_q0",
+            "flink_q5",
+            "flink_sum",
+            "pipeline_p99",
+            "pipeline_bare_p99",
+            "pipeline_ratio",
+        ):
             measure_kafka(report, directory, events, options)
         if report.wants(*runner.SQL_ROWS, *runner.PYTHON_ROWS):
             with kafka_broker.Broker(directory / "runner_kafka") as broker:
@@ -471,14 +626,29 @@ def measure_all(report, directory, options):
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench streams", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="fewer events; skip the large state")
-    parser.add_argument("--smallest", action="store_true",
-                        help="run a smoke test; skip the large state, Kafka and Flink")
-    parser.add_argument("--only", default="", metavar="ID",
-                        help="run only rows whose id has one of these comma-separated prefixes")
-    parser.add_argument("--runs", type=int, default=1,
-                        help="number of runs of Nexmark from Kafka, in Quorate and in Flink")
-    parser.add_argument("--old", type=os.path.abspath, metavar="PROGRAM",
-                        help="another quorate-stream, which runs the jobs that read Kafka by turns")
+    parser.add_argument(
+        "--smallest",
+        action="store_true",
+        help="run a smoke test; skip the large state, Kafka and Flink",
+    )
+    parser.add_argument(
+        "--only",
+        default="",
+        metavar="ID",
+        help="run only rows whose id has one of these comma-separated prefixes",
+    )
+    parser.add_argument(
+        "--runs",
+        type=int,
+        default=1,
+        help="number of runs of Nexmark from Kafka, in Quorate and in Flink",
+    )
+    parser.add_argument(
+        "--old",
+        type=os.path.abspath,
+        metavar="PROGRAM",
+        help="another quorate-stream, which runs the jobs that read Kafka by turns",
+    )
     parser.add_argument("--json", metavar="FILE", help="also write the results to FILE")
     parser.add_argument("--dir", type=os.path.abspath, help="parent folder for the data")
     options = parser.parse_args()
@@ -488,8 +658,10 @@ def main():
     with tempfile.TemporaryDirectory(prefix="quorate-bench-", dir=options.dir) as made:
         measure_all(report, pathlib.Path(made), options)
     if options.json:
-        pathlib.Path(options.json).write_text(json.dumps(
-            {"bench": "streams", "machine": report.facts, "rows": report.rows}, indent=1) + "\n")
+        pathlib.Path(options.json).write_text(
+            json.dumps({"bench": "streams", "machine": report.facts, "rows": report.rows}, indent=1)
+            + "\n"
+        )
 
 
 if __name__ == "__main__":

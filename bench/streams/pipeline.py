@@ -5,6 +5,7 @@ A Python job with a sink that delivers at least once is compared with a bare con
 that do the same. Each runs alone, one after the other, with the same broker and load. The load, the
 bare program and the final consumer are separate processes. Like the engine, they use librdkafka.
 """
+
 import json
 import multiprocessing
 import sys
@@ -31,8 +32,15 @@ def is_kept(row):
 
 def producer_of(brokers):
     import confluent_kafka  # pylint: disable=import-outside-toplevel
-    return confluent_kafka.Producer({"bootstrap.servers": brokers, "enable.idempotence": True,
-                                     "delivery.report.only.error": True, **PROMPT})
+
+    return confluent_kafka.Producer(
+        {
+            "bootstrap.servers": brokers,
+            "enable.idempotence": True,
+            "delivery.report.only.error": True,
+            **PROMPT,
+        }
+    )
 
 
 def produce(producer, topic, row):
@@ -43,10 +51,17 @@ def produce(producer, topic, row):
 
 def messages_of(brokers, topic, isolation="read_committed"):
     import confluent_kafka  # pylint: disable=import-outside-toplevel
-    consumer = confluent_kafka.Consumer({"bootstrap.servers": brokers, "group.id": topic,
-                                         "isolation.level": isolation,
-                                         "enable.auto.commit": False, "socket.nagle.disable": True,
-                                         "fetch.queue.backoff.ms": 10})
+
+    consumer = confluent_kafka.Consumer(
+        {
+            "bootstrap.servers": brokers,
+            "group.id": topic,
+            "isolation.level": isolation,
+            "enable.auto.commit": False,
+            "socket.nagle.disable": True,
+            "fetch.queue.backoff.ms": 10,
+        }
+    )
     consumer.assign([confluent_kafka.TopicPartition(topic, 0, 0)])
     while True:
         # Waits for one message, and then takes all that have arrived.
@@ -88,8 +103,11 @@ def p99_of(pool, brokers, name, seconds):
     count = (WARM_UP_SECONDS + seconds) * EVENTS_PER_SECOND
     receiving = pool.apply_async(receive, (brokers, f"{name}_out", count))
     pool.apply(send, (brokers, f"{name}_in", count))
-    delays = sorted(delay for number, delay in receiving.get(120).items()
-                    if number >= WARM_UP_SECONDS * EVENTS_PER_SECOND)
+    delays = sorted(
+        delay
+        for number, delay in receiving.get(120).items()
+        if number >= WARM_UP_SECONDS * EVENTS_PER_SECOND
+    )
     proof = ("rows", len(delays), seconds * EVENTS_PER_SECOND * 9 // 10)
     return delays[len(delays) * 99 // 100], proof
 
@@ -104,21 +122,36 @@ def measure(report, directory, broker, seconds):
             pool.apply_async(relay, (broker.address, f"{name}_in", f"{name}_out"))
             bare, bare_proof = p99_of(pool, broker.address, name, length)
     (directory / "pipeline").mkdir()
-    with processes.Pool(2) as pool, Cluster(directory / "pipeline", count=1) as cluster, \
-            Workers(cluster.start(), directory) as workers:
+    with (
+        processes.Pool(2) as pool,
+        Cluster(directory / "pipeline", count=1) as cluster,
+        Workers(cluster.start(), directory) as workers,
+    ):
         workers.start("--python", sys.executable)
         kafka = {"connector": "kafka", "brokers": broker.address}
         job = streams.Job("pipeline")
-        rows = job.source("job_in", {"id": int, "value": int, "due": int},
-                          settings="socket.nagle.disable=true", **kafka)
+        rows = job.source(
+            "job_in",
+            {"id": int, "value": int, "due": int},
+            settings="socket.nagle.disable=true",
+            **kafka,
+        )
         rows.map(double).filter(is_kept).sink(
-            "job_out", delivery="at_least_once", settings="linger.ms=0; socket.nagle.disable=true",
-            **kafka)
+            "job_out",
+            delivery="at_least_once",
+            settings="linger.ms=0; socket.nagle.disable=true",
+            **kafka,
+        )
         job.submit(f"127.0.0.1:{cluster.nodes[1].http}").close()
         wait_until(lambda: status(cluster, "pipeline").get("checkpoint"))
         ours, proof = p99_of(pool, broker.address, "job", seconds)
     what = "10,000 events a second from Kafka through map and filter in Python to Kafka"
     report.add("pipeline_p99", ours, ("ms", 50), what + ", at least once", proof)
-    report.add("pipeline_bare_p99", bare, ("ms", None), "the same by a bare consumer and producer",
-               bare_proof)
+    report.add(
+        "pipeline_bare_p99",
+        bare,
+        ("ms", None),
+        "the same by a bare consumer and producer",
+        bare_proof,
+    )
     report.add("pipeline_ratio", ours / bare, ("times", 2), "the first against the second", proof)

@@ -5,6 +5,7 @@ The times include the start of each job. For Flink, they are those of the job ma
 warm task manager with its Python processes. The jobs in SQL take turns, and each figure is a
 median. The jobs in Python are long, so that their start matters little.
 """
+
 import datetime
 import functools
 import json
@@ -55,8 +56,9 @@ INSERT INTO o SELECT window_end, country, count(*), sum(ms), max(uid)
 
 
 def ask(url, body=None):
-    request = urllib.request.Request(url, body and json.dumps(body).encode(),
-                                     {"Content-Type": "application/json"})
+    request = urllib.request.Request(
+        url, body and json.dumps(body).encode(), {"Content-Type": "application/json"}
+    )
     with urllib.request.urlopen(request, timeout=flink.JOB_WITHIN) as response:
         return json.load(response)
 
@@ -73,12 +75,14 @@ def double(row):
 
 def on_view_with(pause):
     """Sums the views of a user until a pause."""
+
     def on_view(row, context):
         state = context.state
         if "due" in state:
             context.cancel_timer(state["due"])
         state["due"], state["ms"] = context.time + pause, state.get("ms", 0) + row["ms"]
         context.set_timer(state["due"])
+
     return on_view
 
 
@@ -106,8 +110,9 @@ class Contest:
 
     def fill(self, topic, count, uid="n % 9973"):
         self.broker.create(topic)
-        slow_paths.seconds_of(self.directory,
-                              LOAD.format(topic=topic, count=count, kafka=self.kafka, uid=uid))
+        slow_paths.seconds_of(
+            self.directory, LOAD.format(topic=topic, count=count, kafka=self.kafka, uid=uid)
+        )
 
     def sql(self, condition):
         return lambda out: OURS.format(kafka=self.kafka, out=out, condition=condition)
@@ -115,9 +120,19 @@ class Contest:
     def python(self, topic, steps):
         def script_of(out):
             job, kafka = streams.Job(out), {"connector": "kafka", "brokers": self.broker.address}
-            steps(job.source(topic, {"uid": int, "ms": int, "t": datetime.datetime}, time="t",
-                             delay=2, timestamps="ms", stop="latest", **kafka)).sink(out, **kafka)
+            steps(
+                job.source(
+                    topic,
+                    {"uid": int, "ms": int, "t": datetime.datetime},
+                    time="t",
+                    delay=2,
+                    timestamps="ms",
+                    stop="latest",
+                    **kafka,
+                )
+            ).sink(out, **kafka)
             return job.sql()
+
         return script_of
 
     def in_engine(self, _, script, engine=slow_paths.ENGINE):
@@ -127,9 +142,17 @@ class Contest:
 
     def submit(self, out, script):
         (self.directory / f"{out}.sql").write_text(script)
-        done = quorate(self.cluster, "submit", self.directory / f"{out}.sql", "--runner",
-                       f"flink={self.gateway}" + ",state=rocksdb" * ("keyed = " in script),
-                       "--interval", "1s", "--failures-max", "0")
+        done = quorate(
+            self.cluster,
+            "submit",
+            self.directory / f"{out}.sql",
+            "--runner",
+            f"flink={self.gateway}" + ",state=rocksdb" * ("keyed = " in script),
+            "--interval",
+            "1s",
+            "--failures-max",
+            "0",
+        )
         assert done.returncode == 0, done.stderr
 
     def in_runner(self, out, script):
@@ -137,8 +160,10 @@ class Contest:
         return self.seconds_of_next_job(lambda: status(self.cluster, out)["state"] == "failed")
 
     def by_hand(self, out, _):
-        kafka = (f"'connector' = 'kafka', 'properties.bootstrap.servers' = '{self.broker.address}',"
-                 " 'format' = 'json'")
+        kafka = (
+            f"'connector' = 'kafka', 'properties.bootstrap.servers' = '{self.broker.address}',"
+            " 'format' = 'json'"
+        )
         sessions = self.gateway + "/v1/sessions"
         settings = {"parallelism.default": "1", "execution.checkpointing.interval": "1 s"}
         session = sessions + "/" + ask(sessions, {"properties": settings})["sessionHandle"]
@@ -146,7 +171,10 @@ class Contest:
             handle = ask(session + "/statements", {"statement": statement})["operationHandle"]
             operation = f"{session}/operations/{handle}/status"
             while statement.lstrip().startswith("CREATE") and ask(operation)["status"] in (
-                    "INITIALIZED", "PENDING", "RUNNING"):
+                "INITIALIZED",
+                "PENDING",
+                "RUNNING",
+            ):
                 time.sleep(0.1)
         return self.seconds_of_next_job(lambda: ask(operation)["status"] == "ERROR")
 
@@ -163,9 +191,11 @@ class Contest:
 
 def measure(report, directory, broker, count, old_engine):
     """The jobs in SQL read `count` messages, and those in Python two or four times as many."""
-    with flink.Flink(directory / "runner") as apache, \
-            Cluster(directory / "runner_cluster", 1, settings=STEADY) as cluster, \
-            Workers(cluster.start(), directory) as workers:
+    with (
+        flink.Flink(directory / "runner") as apache,
+        Cluster(directory / "runner_cluster", 1, settings=STEADY) as cluster,
+        Workers(cluster.start(), directory) as workers,
+    ):
         workers.start("--python", sys.executable)
         contest = Contest(directory, broker, apache, cluster)
         if report.wants(*SQL_ROWS):
@@ -188,18 +218,31 @@ def compare_sql(report, contest, count):
     contest.fill("views", count)
     total = sum(n % 900 for n in range(count))
     plain = contest.sql("page <> '/health'")
-    add("runner_engine", "a filter and a count by minute over JSON of 250 bytes, in the engine",
-        [contest.run(contest.in_engine, plain) for _ in range(3)])
-    turns = [(contest.run(contest.in_runner, plain), contest.run(contest.by_hand))
-             for _ in range(WARM_UP_RUNS + 3)][WARM_UP_RUNS:]
+    add(
+        "runner_engine",
+        "a filter and a count by minute over JSON of 250 bytes, in the engine",
+        [contest.run(contest.in_engine, plain) for _ in range(3)],
+    )
+    turns = [
+        (contest.run(contest.in_runner, plain), contest.run(contest.by_hand))
+        for _ in range(WARM_UP_RUNS + 3)
+    ][WARM_UP_RUNS:]
     ours, proof = add("runner_sql", "the same script in Flink", [turn[0] for turn in turns])
     theirs, _ = add("runner_by_hand", "the same job in Flink's SQL", [turn[1] for turn in turns])
-    report.add("runner_ratio", ours / theirs, ("ratio", 1.5),
-               "the processor time of the script in Flink, against that of Flink's SQL", proof)
+    report.add(
+        "runner_ratio",
+        ours / theirs,
+        ("ratio", 1.5),
+        "the processor time of the script in Flink, against that of Flink's SQL",
+        proof,
+    )
     if report.wants("runner_duckdb"):
         regex = contest.sql("NOT regexp_matches(page, '^/(health|ready)$')")
-        add("runner_duckdb", "the script in Flink, with a filter that DuckDB computes",
-            [contest.run(contest.in_runner, regex) for _ in range(2)][1:])
+        add(
+            "runner_duckdb",
+            "the script in Flink, with a filter that DuckDB computes",
+            [contest.run(contest.in_runner, regex) for _ in range(2)][1:],
+        )
 
 
 def compare_in_turn(report, name, what, runs, proof):
@@ -208,39 +251,61 @@ def compare_in_turn(report, name, what, runs, proof):
     count, expected = proof
     for suffix, (seconds, found) in runs.items():
         place = {"": "Flink", "_engine": "the engine", "_old": "the engine of --old"}[suffix]
-        report.add(name + suffix, count / seconds, (RATE, None),
-                   f"{what}, {count:,} messages, in {place}", ("as a sum", found, expected))
+        report.add(
+            name + suffix,
+            count / seconds,
+            (RATE, None),
+            f"{what}, {count:,} messages, in {place}",
+            ("as a sum", found, expected),
+        )
 
 
 def compare_python(report, contest, count):
     def steps(views):
         return views.map(double).filter(lambda row: row["uid"] % 10 == 0)
+
     contest.fill("few", count // 20)
     contest.fill("many", count)
     short = [contest.run(contest.in_runner, contest.python("few", steps)) for _ in range(2)]
-    runs = {"_engine": contest.run(contest.in_engine, contest.python("many", steps)),
-            "": contest.run(contest.in_runner, contest.python("many", steps))}
+    runs = {
+        "_engine": contest.run(contest.in_engine, contest.python("many", steps)),
+        "": contest.run(contest.in_runner, contest.python("many", steps)),
+    }
     proof = count, sum(n % 900 * 2 for n in range(count) if n % 9973 % 10 == 0)
     compare_in_turn(report, "runner_python", "map and filter in Python", runs, proof)
-    report.add("runner_python_steady", (count - count // 20) / (runs[""][0] - short[-1][0]),
-               (RATE, None), "the same without its start", ("as a sum", runs[""][1], proof[1]))
+    report.add(
+        "runner_python_steady",
+        (count - count // 20) / (runs[""][0] - short[-1][0]),
+        (RATE, None),
+        "the same without its start",
+        ("as a sum", runs[""][1], proof[1]),
+    )
 
 
 def compare_keyed(report, contest, name, count, old_engine):
     """A user's views are on average as many milliseconds apart as there are users."""
+
     def steps(views):
         pause = datetime.timedelta(milliseconds=KEYS[name] * 3 // 4)
-        return views.key_by("uid").process(on_view_with(pause), {"uid": int, "ms": int},
-                                           on_timer=on_pause)
+        return views.key_by("uid").process(
+            on_view_with(pause), {"uid": int, "ms": int}, on_timer=on_pause
+        )
+
     contest.fill(name, count, f"(hash(n) % {KEYS[name]})::BIGINT")
     script_of = contest.python(name, steps)
     runs = {"_engine": contest.run(contest.in_engine, script_of)}
     if old_engine:
-        runs["_old"] = contest.run(functools.partial(contest.in_engine, engine=old_engine),
-                                   script_of)
+        runs["_old"] = contest.run(
+            functools.partial(contest.in_engine, engine=old_engine), script_of
+        )
     runs[""] = contest.run(contest.in_runner, script_of)
-    compare_in_turn(report, name, f"state and a timer for {KEYS[name]:,} keys", runs,
-                    (count, sum(n % 900 for n in range(count))))
+    compare_in_turn(
+        report,
+        name,
+        f"state and a timer for {KEYS[name]:,} keys",
+        runs,
+        (count, sum(n % 900 for n in range(count))),
+    )
 
 
 def measure_latency(report, contest, count=600):
@@ -250,21 +315,33 @@ def measure_latency(report, contest, count=600):
     for topic in ("latency_in", "latency_out"):
         contest.broker.create(topic)
     job.source("latency_in", {"id": int, "value": int, "due": int}, **kafka).map(
-        pipeline.double).filter(pipeline.is_kept).sink("latency_out", **kafka)
+        pipeline.double
+    ).filter(pipeline.is_kept).sink("latency_out", **kafka)
     contest.submit("latency", job.sql())
-    wait_until(lambda: status(contest.cluster, "latency").get("state_bytes", 0) > 0
-               and status(contest.cluster, "latency")["checkpoint"] > 3, flink.JOB_WITHIN)
+    wait_until(
+        lambda: (
+            status(contest.cluster, "latency").get("state_bytes", 0) > 0
+            and status(contest.cluster, "latency")["checkpoint"] > 3
+        ),
+        flink.JOB_WITHIN,
+    )
     with multiprocessing.get_context("spawn").Pool(1) as pool:
-        receiving = pool.apply_async(pipeline.receive,
-                                     (brokers, "latency_out", count, "read_uncommitted"))
+        receiving = pool.apply_async(
+            pipeline.receive, (brokers, "latency_out", count, "read_uncommitted")
+        )
         producer = pipeline.producer_of(brokers)
         for number in range(count):
             time.sleep(0.05)
-            pipeline.produce(producer, "latency_in",
-                             {"id": number, "value": number, "due": time.time_ns()})
+            pipeline.produce(
+                producer, "latency_in", {"id": number, "value": number, "due": time.time_ns()}
+            )
         producer.flush()
         delays = [delay for number, delay in receiving.get(120).items() if number >= count // 3]
     quorate(contest.cluster, "cancel", "latency")
-    report.add("runner_latency", statistics.median(delays), ("ms", 100),
-               "the median latency of map and filter in Flink, to uncommitted rows",
-               ("rows", len(delays), count * 6 // 10))
+    report.add(
+        "runner_latency",
+        statistics.median(delays),
+        ("ms", 100),
+        "the median latency of map and filter in Flink, to uncommitted rows",
+        ("rows", len(delays), count * 6 // 10),
+    )

@@ -6,6 +6,7 @@ and checks the whole session. This plugin makes a pytest process that controller
 of pytest-xdist, so that other plugins can configure the workers. When all tests have ended, it
 replays the logs of the workers. Its exit code is pytest's verdict on the session.
 """
+
 import ast
 import base64
 import builtins
@@ -25,14 +26,27 @@ import quorate_pytest
 
 # These plugins implement pytest_testnodedown, but run no checks on the output of workers.
 WITHOUT_CHECKS = ("xdist", "pytest_metadata")
-SUCCESSES = {"passed": "passed", "unexpected pass": "passed", "skipped": "skipped",
-             "expected failure": "skipped"}
+SUCCESSES = {
+    "passed": "passed",
+    "unexpected pass": "passed",
+    "skipped": "skipped",
+    "expected failure": "skipped",
+}
 
 
 def only_shows(options):
     """Returns whether pytest is asked to show information instead of running tests."""
-    names = ("collectonly", "setuponly", "setupplan", "showfixtures", "show_fixtures_per_test",
-             "markers", "cacheshow", "help", "version")
+    names = (
+        "collectonly",
+        "setuponly",
+        "setupplan",
+        "showfixtures",
+        "show_fixtures_per_test",
+        "markers",
+        "cacheshow",
+        "help",
+        "version",
+    )
     return any(getattr(options, name, None) for name in names)
 
 
@@ -43,12 +57,23 @@ class Node:
         self.config = config
         self.workerinput = {**given, "workerid": name}
         spec = types.SimpleNamespace(id=name, popen=True, chdir=None, ssh=None, env={})
-        info = {"version": sys.version, "version_info": tuple(sys.version_info),
-                "platform": sys.platform, "executable": sys.executable, "cwd": os.getcwd()}
-        self.gateway = types.SimpleNamespace(id=name, spec=spec,
-                                             _rinfo=lambda: types.SimpleNamespace(**info))
-        self.workerinfo = {**info, "id": name, "spec": spec, "sysplatform": sys.platform,
-                           "platform": platform.system()}
+        info = {
+            "version": sys.version,
+            "version_info": tuple(sys.version_info),
+            "platform": sys.platform,
+            "executable": sys.executable,
+            "cwd": os.getcwd(),
+        }
+        self.gateway = types.SimpleNamespace(
+            id=name, spec=spec, _rinfo=lambda: types.SimpleNamespace(**info)
+        )
+        self.workerinfo = {
+            **info,
+            "id": name,
+            "spec": spec,
+            "sysplatform": sys.platform,
+            "platform": platform.system(),
+        }
         self.nodemanager = types.SimpleNamespace(roots=[], testrunuid=given["testrunuid"])
 
 
@@ -62,8 +87,11 @@ class Controller:
         self.config = None
         self.nodes = {}
         self.logs = []
-        self.given = {"workercount": settings["workers"], "testrunuid": settings["run"],
-                      "mainargv": sys.argv}
+        self.given = {
+            "workercount": settings["workers"],
+            "testrunuid": settings["run"],
+            "mainargv": sys.argv,
+        }
 
     # ---- start ----------------------------------------------------------------------------------
 
@@ -94,14 +122,23 @@ class Controller:
         plugins = config.pluginmanager
         refusals = [
             (dist == "each", "--dist each is not supported: each test runs once"),
-            (self.divides and dist in ("loadfile", "loadscope", "loadgroup"),
-             f"--divide would separate tests that --dist {dist} keeps together"),
-            (getattr(config.option, "stepwise", False),
-             "--stepwise is not supported: use -x, and then 'quorate test rerun'"),
-            (plugins.hasplugin("syrupy") and not plugins.hasplugin("xdist"),
-             "syrupy needs pytest-xdist to find unused snapshots in a parallel run: install it"),
-            (self.is_remote and getattr(config.option, "max_suite_reruns", None) is not None,
-             "--max-suite-reruns is not supported on a cluster: use --local")]
+            (
+                self.divides and dist in ("loadfile", "loadscope", "loadgroup"),
+                f"--divide would separate tests that --dist {dist} keeps together",
+            ),
+            (
+                getattr(config.option, "stepwise", False),
+                "--stepwise is not supported: use -x, and then 'quorate test rerun'",
+            ),
+            (
+                plugins.hasplugin("syrupy") and not plugins.hasplugin("xdist"),
+                "syrupy needs pytest-xdist to find unused snapshots in a parallel run: install it",
+            ),
+            (
+                self.is_remote and getattr(config.option, "max_suite_reruns", None) is not None,
+                "--max-suite-reruns is not supported on a cluster: use --local",
+            ),
+        ]
         for applies, text in refusals:
             if applies:
                 raise pytest.UsageError("quorate: " + text)
@@ -149,30 +186,47 @@ class Controller:
 
     def _configure_nodes(self):
         """Returns the input for the workers: one for each slot, or one for all."""
-        nodes = [Node(self.config, f"gw{slot}", self.given)
-                 for slot in range(self.settings["workers"])]
-        self._call("pytest_xdist_setupnodes", config=self.config,
-                   specs=[node.gateway.spec for node in nodes])
+        nodes = [
+            Node(self.config, f"gw{slot}", self.given) for slot in range(self.settings["workers"])
+        ]
+        self._call(
+            "pytest_xdist_setupnodes",
+            config=self.config,
+            specs=[node.gateway.spec for node in nodes],
+        )
         inputs = []
         for node in nodes:
             self._call("pytest_xdist_newgateway", gateway=node.gateway)
             self._call("pytest_configure_node", node=node)
             self._call("pytest_testnodeready", node=node)
             self.nodes[node.gateway.id] = node
-            inputs.append({name: value for name, value in node.workerinput.items()
-                           if name not in self.given and name != "workerid"})
+            inputs.append(
+                {
+                    name: value
+                    for name, value in node.workerinput.items()
+                    if name not in self.given and name != "workerid"
+                }
+            )
         return inputs[:1] if all(each == inputs[0] for each in inputs) else inputs
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session):
-        start = {"inputs": self._configure_nodes(), "remote": self.is_remote,
-                 **quorate_pytest.describe_environment(self.config)}
+        start = {
+            "inputs": self._configure_nodes(),
+            "remote": self.is_remote,
+            **quorate_pytest.describe_environment(self.config),
+        }
         self.pipe.send("files", files=[ascii(start), start["root"]])
         self.pipe.send("ready")
         while self.pipe.receive()["type"] != "quit":  # the client asks which logs are missing
-            self.pipe.send("found", names=[
-                result["test"] for result, outcome, attempt in self._results()
-                if attempt is None and outcome != "failed" and "::" in result["test"]])
+            self.pipe.send(
+                "found",
+                names=[
+                    result["test"]
+                    for result, outcome, attempt in self._results()
+                    if attempt is None and outcome != "failed" and "::" in result["test"]
+                ],
+            )
             self.pipe.send("ended")
             self.pipe.send("ready")
         with self._silence():
@@ -189,10 +243,15 @@ class Controller:
 
     def _results(self):
         """Yields each result with its outcome and its attempt: (index of the log, reports)."""
-        self.logs += [json.loads(zlib.decompress(base64.b64decode(line)))
-                      for line in self._lines("logs")[len(self.logs):]]
-        attempts = {(attempt["name"], attempt["failed"]): (number, attempt["reports"])
-                    for number, log in enumerate(self.logs) for attempt in log["attempts"]}
+        self.logs += [
+            json.loads(zlib.decompress(base64.b64decode(line)))
+            for line in self._lines("logs")[len(self.logs) :]
+        ]
+        attempts = {
+            (attempt["name"], attempt["failed"]): (number, attempt["reports"])
+            for number, log in enumerate(self.logs)
+            for attempt in log["attempts"]
+        }
         results = [json.loads(line) for line in self._lines("results")]
         # On a cluster, a result has the client's id, whose parameters may differ from the worker's.
         names, renamed = {result["test"] for result in results}, {}
@@ -261,9 +320,17 @@ class Controller:
         longrepr = {"failed": message, "skipped": (file, 0, message)}.get(outcome)
         for when in ("setup", "call", "teardown"):
             is_call = when == "call"
-            self.config.hook.pytest_runtest_logreport(report=pytest.TestReport(
-                name, (file, None, name), {}, outcome if is_call else "passed",
-                longrepr if is_call else None, when, duration=result["seconds"] * is_call))
+            self.config.hook.pytest_runtest_logreport(
+                report=pytest.TestReport(
+                    name,
+                    (file, None, name),
+                    {},
+                    outcome if is_call else "passed",
+                    longrepr if is_call else None,
+                    when,
+                    duration=result["seconds"] * is_call,
+                )
+            )
 
     def _replay_warnings(self, logs):
         """Replays each distinct warning once. All workers have the same collection warnings."""
@@ -272,9 +339,14 @@ class Controller:
             kind = getattr(builtins, category, None) or getattr(pytest, category, None)
             if not (isinstance(kind, type) and issubclass(kind, Warning)):
                 kind = type(category, (Warning,), {})
-            self.config.hook.pytest_warning_recorded.call_historic(kwargs={
-                "warning_message": warnings.WarningMessage(text, kind, file, line),
-                "when": when, "nodeid": nodeid, "location": None})
+            self.config.hook.pytest_warning_recorded.call_historic(
+                kwargs={
+                    "warning_message": warnings.WarningMessage(text, kind, file, line),
+                    "when": when,
+                    "nodeid": nodeid,
+                    "location": None,
+                }
+            )
 
     def _store_coverage(self, node, files):
         """Puts the data files of a worker where pytest-cov combines them."""
@@ -286,9 +358,13 @@ class Controller:
 
     def _fail_incomplete_checks(self, session):
         hook = getattr(self.config.hook, "pytest_testnodedown", None)
-        names = {each.function.__module__.partition(".")[0]
-                 for each in (hook.get_hookimpls() if hook else [])}.difference(WITHOUT_CHECKS)
+        names = {
+            each.function.__module__.partition(".")[0]
+            for each in (hook.get_hookimpls() if hook else [])
+        }.difference(WITHOUT_CHECKS)
         if names:
             session.testsfailed += 1
-            print("quorate: the data of a pytest process was lost, so the checks and reports of "
-                  f"{', '.join(sorted(names))} are incomplete")
+            print(
+                "quorate: the data of a pytest process was lost, so the checks and reports of "
+                f"{', '.join(sorted(names))} are incomplete"
+            )

@@ -15,6 +15,7 @@ Each message in either direction is a line with one JSON object.
 
 PYTEST_DONT_REWRITE: this module has no assertions, and rewriting it would slow down each start.
 """
+
 import ast
 import base64
 import collections
@@ -37,21 +38,40 @@ START = ast.literal_eval(os.environ.pop("QUORATE_PYTEST_START", "{}"))
 
 if ROLE is not None:
     from quorate_controller import Controller
+
     for variable in ("WORKER", "WORKER_COUNT", "TESTRUNUID"):
         del os.environ["PYTEST_XDIST_" + variable]
 
 # The modules of the plugins that reach the same verdict in a parallel run.
 SAFE_PLUGINS = {
-    "_hypothesis_pytestplugin", "_pytest", "anyio", "hypothesis", "pytest_asyncio", "pytest_cov",
-    "pytest_django", "pytest_html", "pytest_locust", "pytest_metadata", "pytest_mock",
-    "pytest_randomly", "pytest_rerunfailures", "pytest_timeout", "quorate_controller",
-    "quorate_pytest", "syrupy", "xdist"}
+    "_hypothesis_pytestplugin",
+    "_pytest",
+    "anyio",
+    "hypothesis",
+    "pytest_asyncio",
+    "pytest_cov",
+    "pytest_django",
+    "pytest_html",
+    "pytest_locust",
+    "pytest_metadata",
+    "pytest_mock",
+    "pytest_randomly",
+    "pytest_rerunfailures",
+    "pytest_timeout",
+    "quorate_controller",
+    "quorate_pytest",
+    "syrupy",
+    "xdist",
+}
 # The hooks that a project may implement. They see neither the whole session nor any result.
-SAFE_HOOKS = {"pytest_" + name for name in """
+SAFE_HOOKS = {
+    "pytest_" + name
+    for name in """
     addhooks addoption assertrepr_compare collect_directory collect_file collection_modifyitems
     configure fixture_post_finalizer fixture_setup generate_tests ignore_collect itemcollected
     make_parametrize_id markeval_namespace pycollect_makeitem pycollect_makemodule pyfunc_call
-    report_header runtest_call runtest_setup runtest_teardown""".split()}
+    report_header runtest_call runtest_setup runtest_teardown""".split()
+}
 
 
 def _restore_paths():
@@ -71,9 +91,12 @@ def describe_environment(config):
     """Returns what refuse_other_environment() compares, and the folder of the configuration."""
     plugins = config.pluginmanager
     is_in_project = sys.prefix.startswith(f"{config.rootpath}/")
-    return {"version": pytest.__version__, "prefix": sys.prefix if is_in_project else "",
-            "plugins": [plugins.get_name(each) for each, _ in plugins.list_plugin_distinfo()],
-            "root": str(config.rootpath) if config.inipath else ""}
+    return {
+        "version": pytest.__version__,
+        "prefix": sys.prefix if is_in_project else "",
+        "plugins": [plugins.get_name(each) for each, _ in plugins.list_plugin_distinfo()],
+        "root": str(config.rootpath) if config.inipath else "",
+    }
 
 
 def refuse_other_environment(plugins):
@@ -82,8 +105,10 @@ def refuse_other_environment(plugins):
     if START.get("version", pytest.__version__) != pytest.__version__:
         raise pytest.UsageError(f"{here} the client has {START['version']}")
     if START.get("prefix", "") not in ("", sys.prefix):
-        raise pytest.UsageError(f"{here} the client uses {START['prefix']}; a set-up command "
-                                "in quorate-test.json can create that on the workers")
+        raise pytest.UsageError(
+            f"{here} the client uses {START['prefix']}; a set-up command "
+            "in quorate-test.json can create that on the workers"
+        )
     missing = [name for name in START.get("plugins", []) if not plugins.has_plugin(name)]
     if missing:
         raise pytest.UsageError(f"{here} not the client's plugins {', '.join(missing)}")
@@ -102,9 +127,13 @@ def leave_for_plain_run(config, reason):
 def check_hooks(config):
     """Leaves for a plain run unless every hook that is implemented is known to be safe."""
     plugins = config.pluginmanager
-    installed = {getattr(plugin, "__name__", "").partition(".")[0]:
-                 (distribution.project_name, plugins.get_name(plugin))
-                 for plugin, distribution in plugins.list_plugin_distinfo()}
+    installed = {
+        getattr(plugin, "__name__", "").partition(".")[0]: (
+            distribution.project_name,
+            plugins.get_name(plugin),
+        )
+        for plugin, distribution in plugins.list_plugin_distinfo()
+    }
     hooks = collections.defaultdict(set)  # by module and file
     for name, hook in vars(plugins.hook).items():
         for each in hook.get_hookimpls() if name.startswith("pytest_") else []:
@@ -117,15 +146,21 @@ def check_hooks(config):
         if module in installed:
             project, entry_point = installed[module]
             leave_for_plain_run(
-                config, f"the plugin {project} is not known to be safe in parallel; if the tests "
-                        f"do not need it, pass -p no:{entry_point}")
+                config,
+                f"the plugin {project} is not known to be safe in parallel; if the tests "
+                f"do not need it, pass -p no:{entry_point}",
+            )
         # A file that collects the output of pytest-xdist's workers is written for parallel runs.
-        is_parallel = "pytest_testnodedown" in names and not names & {"pytest_collection",
-                                                                      "pytest_runtestloop"}
+        is_parallel = "pytest_testnodedown" in names and not names & {
+            "pytest_collection",
+            "pytest_runtestloop",
+        }
         if names - SAFE_HOOKS and not is_parallel:
             leave_for_plain_run(
-                config, f"the hook {min(names - SAFE_HOOKS)} in {os.path.relpath(file)} is not "
-                        "known to be safe in parallel")
+                config,
+                f"the hook {min(names - SAFE_HOOKS)} in {os.path.relpath(file)} is not "
+                "known to be safe in parallel",
+            )
 
 
 class Pipe:
@@ -143,7 +178,7 @@ class Pipe:
             return
         line = json.dumps({"type": kind, **fields}).encode() + b"\n"
         while line:
-            line = line[os.write(self._output, line):]
+            line = line[os.write(self._output, line) :]
 
     def receive(self):
         line = self._input.readline()
@@ -169,16 +204,19 @@ class NextTest:
 
 def file_of(node):
     """Returns the file of a node, or None for a directory. Old pytest treats packages as files."""
-    while node is not None and (isinstance(node, pytest.Package)
-                                or not isinstance(node, pytest.File)):
+    while node is not None and (
+        isinstance(node, pytest.Package) or not isinstance(node, pytest.File)
+    ):
         node = node.parent
     return node
 
 
 def groups_of(item):
     """The names in @pytest.mark.xdist_group("name"): tests that must share a process."""
-    return [str([*mark.args, *mark.kwargs.values(), "default"][0])
-            for mark in item.iter_markers("xdist_group")]
+    return [
+        str([*mark.args, *mark.kwargs.values(), "default"][0])
+        for mark in item.iter_markers("xdist_group")
+    ]
 
 
 def group_of(item):
@@ -217,8 +255,14 @@ class Result:
     """Combines the setup, call and teardown reports of one test."""
 
     def __init__(self):
-        self.fields = {"outcome": "passed", "seconds": 0.0, "message": "", "detail": "",
-                       "output": "", "place": ""}
+        self.fields = {
+            "outcome": "passed",
+            "seconds": 0.0,
+            "message": "",
+            "detail": "",
+            "output": "",
+            "place": "",
+        }
         self.is_rerun = False  # another attempt follows
 
     def add(self, report):
@@ -272,18 +316,29 @@ class Log:
         self.coverage = None  # the folder of the data files
 
     def add(self, config, name, result, reports):
-        fields = [config.hook.pytest_report_to_serializable(config=config, report=report)
-                  for report in reports]
-        self.attempts.append(json.dumps(
-            {"name": name, "failed": result["outcome"] == "failed", "reports": fields},
-            default=str, skipkeys=True))
+        fields = [
+            config.hook.pytest_report_to_serializable(config=config, report=report)
+            for report in reports
+        ]
+        self.attempts.append(
+            json.dumps(
+                {"name": name, "failed": result["outcome"] == "failed", "reports": fields},
+                default=str,
+                skipkeys=True,
+            )
+        )
 
     def pack(self, config, ids):
         files = sorted(pathlib.Path(self.coverage).iterdir()) if self.coverage else []
-        rest = json.dumps({
-            "worker": SETTINGS["worker"], "ids": ids, "warnings": list(self.warnings),
-            "output": ascii(config.workeroutput),
-            "coverage": [base64.b64encode(file.read_bytes()).decode() for file in files]})
+        rest = json.dumps(
+            {
+                "worker": SETTINGS["worker"],
+                "ids": ids,
+                "warnings": list(self.warnings),
+                "output": ascii(config.workeroutput),
+                "coverage": [base64.b64encode(file.read_bytes()).decode() for file in files],
+            }
+        )
         if self.coverage:
             shutil.rmtree(self.coverage, ignore_errors=True)
         text = f'{{"attempts": [{",".join(self.attempts)}], {rest[1:]}'
@@ -297,12 +352,12 @@ class Worker:
         self.pipe = Pipe(SETTINGS["read"], SETTINGS["write"])
         self.log = Log()
         self.session = None
-        self.nodes = {}     # by file: what was found in it without importing it
-        self.items = {}     # by file: its tests, once the file is imported
-        self.names = {}     # by test: its id, with a number if several tests have that id
+        self.nodes = {}  # by file: what was found in it without importing it
+        self.items = {}  # by file: its tests, once the file is imported
+        self.names = {}  # by test: its id, with a number if several tests have that id
         self.problems = {}  # by file or directory: the results of failed or skipped collection
         self.result = Result()
-        self.reports = []   # for the running test
+        self.reports = []  # for the running test
         self.command = None
         self.has_asked = False
         self.holds_session = False
@@ -336,11 +391,16 @@ class Worker:
     def _become_worker(config):
         inputs = START.get("inputs", [{}])
         config.workerinput = {
-            "workerid": SETTINGS["worker"], "workercount": SETTINGS["workers"],
-            "testrunuid": SETTINGS["run"], "randomly_seed": SETTINGS["seed"], "mainargv": sys.argv,
+            "workerid": SETTINGS["worker"],
+            "workercount": SETTINGS["workers"],
+            "testrunuid": SETTINGS["run"],
+            "randomly_seed": SETTINGS["seed"],
+            "mainargv": sys.argv,
             **inputs[int(SETTINGS["worker"][2:]) % len(inputs)],
             # The log carries the data files, so pytest-cov can act as on a single machine.
-            "cov_master_host": socket.gethostname(), "cov_master_topdir": os.getcwd()}
+            "cov_master_host": socket.gethostname(),
+            "cov_master_topdir": os.getcwd(),
+        }
         config.workeroutput = {}
         config.option.maxfail = 0
         config.option.usepdb = False
@@ -387,8 +447,11 @@ class Worker:
         for node in nodes:
             name, path = self._name_of(node), (file_of(node) or node).path
             if not name or paths.setdefault(name, path) != path:
-                leave_for_plain_run(config, f"{os.path.relpath(path)} is outside the rootdir of "
-                                            "pytest, and has no unique id")
+                leave_for_plain_run(
+                    config,
+                    f"{os.path.relpath(path)} is outside the rootdir of "
+                    "pytest, and has no unique id",
+                )
 
     def _name(self, items):
         """Numbers duplicate IDs, because a second result would be mistaken for a retry."""
@@ -427,8 +490,9 @@ class Worker:
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_sessionfinish(self, session, exitstatus):
-        session.config.workeroutput.update(exitstatus=int(exitstatus), shouldfail=False,
-                                           shouldstop=False)
+        session.config.workeroutput.update(
+            exitstatus=int(exitstatus), shouldfail=False, shouldstop=False
+        )
         yield
         if self.status is not None:  # sent here, because pytest_unconfigure may not return
             self.pipe.send("log", log=self.log.pack(session.config, list(self.names.values())))
@@ -470,11 +534,21 @@ class Worker:
         items = self._chosen(command)
         problems = self.problems.get(file, [])
         if file not in self.nodes:
-            failures = [each for results in self.problems.values() for each in results
-                        if each["outcome"] == "failed"]
-            problems = [{**Result().fields, "name": file, "outcome": "failed",
-                         "message": "pytest finds no test of this file here",
-                         "output": "".join(each["output"] for each in failures[:3])}]
+            failures = [
+                each
+                for results in self.problems.values()
+                for each in results
+                if each["outcome"] == "failed"
+            ]
+            problems = [
+                {
+                    **Result().fields,
+                    "name": file,
+                    "outcome": "failed",
+                    "message": "pytest finds no test of this file here",
+                    "output": "".join(each["output"] for each in failures[:3]),
+                }
+            ]
         if command["without"] or not command["names"] or len(items) < len(command["names"]):
             for result in problems:
                 self.pipe.send("result", **result)
@@ -485,13 +559,19 @@ class Worker:
         if not command["without"] and names.difference(self.names[id(item)] for item in items):
             # join_groups() may have moved them to another file.
             items = [item for tests in self.items.values() for item in tests]
-        return [item for item in items
-                if not names or (self.names[id(item)] in names) != command["without"]]
+        return [
+            item
+            for item in items
+            if not names or (self.names[id(item)] in names) != command["without"]
+        ]
 
     def _list(self, session, command):
         items = self._import(session, command)
-        self.pipe.send("found", names=[self.names[id(item)] for item in items],
-                       groups=[group_of(item) for item in items])
+        self.pipe.send(
+            "found",
+            names=[self.names[id(item)] for item in items],
+            groups=[group_of(item) for item in items],
+        )
 
     def _run(self, session, command):
         items = self._import(session, command)
@@ -519,7 +599,8 @@ class Worker:
             check_hooks(session.config)  # a test file can load plugins
             session.items = items
             session.config.hook.pytest_collection_modifyitems(
-                session=session, config=session.config, items=items)
+                session=session, config=session.config, items=items
+            )
             self.items[file] = items
             self._name(items)
 
@@ -528,18 +609,33 @@ class Worker:
         try:
             session._setupstate.teardown_exact(item)
         except BaseException as error:  # the fixture's tests have already been reported
-            self.pipe.send("result", name=f"fixtures before {item.nodeid}",
-                           outcome="failed", seconds=0.0, message=f"error in teardown: {error!r}",
-                           detail="", output="", place="")
+            self.pipe.send(
+                "result",
+                name=f"fixtures before {item.nodeid}",
+                outcome="failed",
+                seconds=0.0,
+                message=f"error in teardown: {error!r}",
+                detail="",
+                output="",
+                place="",
+            )
 
     def _end_session(self, session):
         """Tears down the kept session fixtures. Errors are reported as a separate result."""
         try:
             session._setupstate.teardown_exact(None)
         except BaseException as error:  # pytest.fail() does not raise an Exception
-            self.pipe.send("result", name="fixtures of the session", group=SETTINGS["run"],
-                           outcome="failed", seconds=0.0, message=f"error in teardown: {error!r}",
-                           detail="", output="", place="")
+            self.pipe.send(
+                "result",
+                name="fixtures of the session",
+                group=SETTINGS["run"],
+                outcome="failed",
+                seconds=0.0,
+                message=f"error in teardown: {error!r}",
+                detail="",
+                output="",
+                place="",
+            )
 
     # ---- reports --------------------------------------------------------------------------------
 
@@ -553,15 +649,22 @@ class Worker:
             result, name = Result(), report.nodeid or "."
             result.add(report)
             self.problems.setdefault(name.partition("::")[0], []).append(
-                {"name": name, **result.fields})
+                {"name": name, **result.fields}
+            )
             self.log.add(self.session.config, name, result.fields, [report])
             self.has_failed_reports |= report.failed
 
     def pytest_warning_recorded(self, warning_message, when, nodeid):
         if when != "config":  # the controller records those itself
             each = warning_message
-            self.log.warnings[str(each.message), each.category.__name__, str(each.filename),
-                              each.lineno, when, nodeid] = None
+            self.log.warnings[
+                str(each.message),
+                each.category.__name__,
+                str(each.filename),
+                each.lineno,
+                when,
+                nodeid,
+            ] = None
 
 
 class Observer:

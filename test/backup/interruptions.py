@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Kills a command after a chosen request, so that an interruption does not depend on timing."""
+
 import contextlib
 import socket
 import subprocess
@@ -41,9 +42,13 @@ def run_until(node, words, is_last=lambda requests: False):
                     end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     threading.Thread(target=work, args=ends, daemon=True).start()
 
-    with socket.create_server(("127.0.0.1", 0)) as listener, subprocess.Popen(
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        subprocess.Popen(
             [BINARY, *map(str, words), "--node", f"127.0.0.1:{listener.getsockname()[1]}"],
-            stdout=subprocess.DEVNULL) as process:
+            stdout=subprocess.DEVNULL,
+        ) as process,
+    ):
         threading.Thread(target=accept, daemon=True).start()
         try:
             return process.wait(120), requests

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The continuous archive restores any point in time, even if nodes or archivers are killed."""
+
 import json
 import os
 import shutil
@@ -25,17 +26,21 @@ def restored(directory, archive, *flags):
         assert done.returncode == 0, done.stderr
         indexes = json.loads(run(target, "kv", "indexes", "--json").stdout)["indexes"]
         has_orders = run(target, "keyspace", "info", "orders").returncode == 0
-        return {"default": contents(target),
-                "orders": contents(target, "orders") if has_orders else None,
-                "indexes": sorted((i["index"], i["field"], i["unique"]) for i in indexes)}
+        return {
+            "default": contents(target),
+            "orders": contents(target, "orders") if has_orders else None,
+            "indexes": sorted((i["index"], i["field"], i["unique"]) for i in indexes),
+        }
 
 
 def state(cluster):
     indexes = json.loads(run(cluster, "kv", "indexes", "--json").stdout)["indexes"]
     has_orders = run(cluster, "keyspace", "info", "orders").returncode == 0
-    return {"default": contents(cluster),
-            "orders": contents(cluster, "orders") if has_orders else None,
-            "indexes": sorted((i["index"], i["field"], i["unique"]) for i in indexes)}
+    return {
+        "default": contents(cluster),
+        "orders": contents(cluster, "orders") if has_orders else None,
+        "indexes": sorted((i["index"], i["field"], i["unique"]) for i in indexes),
+    }
 
 
 @pytest.fixture
@@ -45,7 +50,7 @@ def source(directory):
 
 
 def first_writes(http):
-    items = [{"key": f"k{n}", "value": f"{{\"n\":{n}}}"} for n in range(2_000)]
+    items = [{"key": f"k{n}", "value": f'{{"n":{n}}}'} for n in range(2_000)]
     write(http, "POST", "/v1/kv:put_many", json={"items": items})
     write(http, "PUT", "/v1/kv/ends?ttl=1h", content=b"x")
     write(http, "PUT", "/v1/kv/%FF%00", content=b"\xfe")
@@ -114,22 +119,26 @@ def test_a_single_keyspace_is_restored_to_a_revision(source, directory, tmp_path
         catch_up(source, archive)
         for number in range(1, 100):  # a write to another group does not advance this keyspace
             if str(number) != group:
-                wrong = run(source, "restore", str(archive), "--at", f"{number}:1",
-                            "--keyspace", "orders")
+                wrong = run(
+                    source, "restore", str(archive), "--at", f"{number}:1", "--keyspace", "orders"
+                )
                 assert wrong.returncode in (1, 2), wrong
                 break
-        refused = run(source, "restore", str(archive), "--at", f"{group}:{revision}",
-                      "--keyspace", "orders")
+        refused = run(
+            source, "restore", str(archive), "--at", f"{group}:{revision}", "--keyspace", "orders"
+        )
         assert refused.returncode == 1 and b"not empty" in refused.stderr
         write(http, "DELETE", "/v1/keyspaces/orders")
-        done = run(source, "restore", str(archive), "--at", f"{group}:{revision}",
-                   "--keyspace", "orders")
+        done = run(
+            source, "restore", str(archive), "--at", f"{group}:{revision}", "--keyspace", "orders"
+        )
         assert done.returncode == 0, done.stderr
         assert contents(source, "orders") == {"a": ("2", True)}
         catch_up(source, archive, "--base-every", "1s")
         for at, code, value in ((revision + 1, 0, "3"), (revision - 1, 0, "1"), (10**6, 1, "1")):
-            done = run(source, "restore", str(archive), "--at", str(at), "--keyspace", "orders",
-                       "--force")
+            done = run(
+                source, "restore", str(archive), "--at", str(at), "--keyspace", "orders", "--force"
+            )
             assert done.returncode == code, done
             assert contents(source, "orders") == {"a": (value, True)}
     whole = restored(f"{directory}/whole", archive, "--at", f"{group}:{revision}")
@@ -143,8 +152,9 @@ def overwrite_through_snapshots(cluster, megabytes):
         for written in range(400):
             write(http, "PUT", "/v1/kv/%7Bone%7Dbig", content=os.urandom(500_000))
             if written >= megabytes * 2 and all(
-                    metric(node, "quorate_node_snapshots_taken_total") > before + 1
-                    for node, before in taken.items()):
+                metric(node, "quorate_node_snapshots_taken_total") > before + 1
+                for node, before in taken.items()
+            ):
                 break
         else:
             pytest.fail("the nodes take no snapshots")
@@ -153,11 +163,13 @@ def overwrite_through_snapshots(cluster, megabytes):
 
 def test_the_cluster_keeps_the_log_for_an_archiver_also_across_restarts(directory, tmp_path):
     archive = tmp_path / "archive"
-    with Cluster(f"{directory}/source", settings={**STEADY, "storage.snapshot_log_bytes": "1MiB"}
-                 ) as source:
+    with Cluster(
+        f"{directory}/source", settings={**STEADY, "storage.snapshot_log_bytes": "1MiB"}
+    ) as source:
         name = catch_up(source.start(), archive).split("the name ")[1].split()[0]
-        assert any(metric(node, "quorate_backup_completed_timestamp_seconds")
-                   for node in source.running())
+        assert any(
+            metric(node, "quorate_backup_completed_timestamp_seconds") for node in source.running()
+        )
         run(source, "kv", "put", "{one}a", "between")
         between = moment(source)
         run(source, "kv", "put", "{one}a", "after")
@@ -168,14 +180,16 @@ def test_the_cluster_keeps_the_log_for_an_archiver_also_across_restarts(director
             node.kill()
         overwrite_through_snapshots(source.start(), 8)
         assert "base" not in catch_up(source, archive)
-        wait_until(lambda: all(metric(node, "quorate_backup_log_bytes") == 0
-                               for node in source.running()))
+        wait_until(
+            lambda: all(metric(node, "quorate_backup_log_bytes") == 0 for node in source.running())
+        )
         assert run(source, "backup", "forget", name).returncode == 0
         assert run(source, "backup", "forget", name).returncode == 1
         overwrite_through_snapshots(source, 8)
         wait_until(lambda: metric(source.running()[0], "quorate_backup_log_bytes") == 0)
     assert restored(f"{directory}/between", archive, "--at", between)["default"] == {
-        "{one}a": ("between", True)}
+        "{one}a": ("between", True)
+    }
 
 
 def test_exceeding_the_log_retention_limit_is_reported_as_a_gap(directory, tmp_path):
@@ -205,7 +219,8 @@ def test_exceeding_the_log_retention_limit_is_reported_as_a_gap(directory, tmp_p
         assert refused.returncode == 1 and b"has a gap" in refused.stderr, refused
     for at, value in (before, "before"), (after, "between"):
         assert restored(f"{directory}/{value}", archive, "--at", at)["default"] == {
-            "{one}a": (value, True)}
+            "{one}a": (value, True)
+        }
 
 
 def begin_to_replace_the_only_node(source):
@@ -216,8 +231,10 @@ def begin_to_replace_the_only_node(source):
     def is_waiting():
         status = source.nodes[2].status(30)
         assert status["nodes"][0]["state"] != "removed", "the removal did not wait"
-        return (all(group["voters"] == [2] for group in status["groups"]) and
-                any("The removal of node 1 from" in each for each in status["warnings"]))
+        return all(group["voters"] == [2] for group in status["groups"]) and any(
+            "The removal of node 1 from" in each for each in status["warnings"]
+        )
+
     wait_until(is_waiting)
 
 
@@ -230,7 +247,8 @@ ONE_REPLICA = {**STEADY, "cluster.replication": 1, "storage.snapshot_log_bytes":
 
 @pytest.mark.parametrize("group", ["data", "meta"])
 def test_the_last_replica_with_the_log_of_an_archive_stays_until_it_is_copied(
-        directory, tmp_path, group):
+    directory, tmp_path, group
+):
     archive = tmp_path / "archive"
     with Cluster(f"{directory}/source", count=1, settings=ONE_REPLICA) as source:
         run(source.start(), "kv", "put", "{one}a", "before")
@@ -244,14 +262,20 @@ def test_the_last_replica_with_the_log_of_an_archive_stays_until_it_is_copied(
         assert run(source, "backup", str(tmp_path / "all.qb")).returncode == 0
         begin_to_replace_the_only_node(source)
         # The archiver must also find the log through the node that lacks it.
-        done = run(types.SimpleNamespace(nodes={2: source.nodes[2]}), "backup", "follow",
-                   str(archive), "--once")
+        done = run(
+            types.SimpleNamespace(nodes={2: source.nodes[2]}),
+            "backup",
+            "follow",
+            str(archive),
+            "--once",
+        )
         assert done.returncode == 0 and b"base" not in done.stdout, done
         wait_until(lambda: is_first_node_removed(source))
         source.forget(1)
         assert "base" not in catch_up(source, archive)
     assert restored(f"{directory}/between", archive, "--at", between)["default"] == {
-        "{one}a": ("between" if group == "data" else "before", True)}
+        "{one}a": ("between" if group == "data" else "before", True)
+    }
 
 
 @pytest.mark.parametrize("end", ["forget", "force"])
@@ -377,8 +401,14 @@ def small_disk(tmp_path):
     """An 8 MB tmpfs. Mounting it requires root."""
     place = tmp_path / "small"
     place.mkdir()
-    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=8M", "tmpfs", str(place)],
-                      stderr=subprocess.DEVNULL, check=False).returncode != 0:
+    if (
+        subprocess.run(
+            ["mount", "-t", "tmpfs", "-o", "size=8M", "tmpfs", str(place)],
+            stderr=subprocess.DEVNULL,
+            check=False,
+        ).returncode
+        != 0
+    ):
         pytest.skip("unsupported here: this user cannot mount a file system")
     yield place
     subprocess.run(["umount", str(place)], check=True)
@@ -392,8 +422,12 @@ def wait_for_word(archiver, word):
 
 
 def test_an_archive_has_no_gap_while_the_disk_of_its_cluster_is_nearly_full(directory, small_disk):
-    with Cluster(f"{directory}/source", count=1, data={1: small_disk / "data"},
-                 settings={"storage.segment_bytes": "1MiB"}) as source:
+    with Cluster(
+        f"{directory}/source",
+        count=1,
+        data={1: small_disk / "data"},
+        settings={"storage.segment_bytes": "1MiB"},
+    ) as source:
         node = source.start().nodes[1]
         archiver = follow(source, f"{directory}/archive")
         try:
@@ -401,7 +435,8 @@ def test_an_archive_has_no_gap_while_the_disk_of_its_cluster_is_nearly_full(dire
             with http_to(source) as http:
                 write(http, "PUT", "/v1/kv/key", content=b"0")
                 (small_disk / "filler").write_bytes(
-                    bytes(shutil.disk_usage(small_disk).free - (1 << 20)))
+                    bytes(shutil.disk_usage(small_disk).free - (1 << 20))
+                )
                 wait_until(lambda: "nearly full" in node.log_text())
                 end = time.monotonic() + 5  # the node compacts its log every second
                 while time.monotonic() < end:
@@ -484,16 +519,19 @@ def test_damage_is_reported_and_fails_the_restores_that_it_affects(source, direc
     *_, middle, last = sorted(archive.glob("log-*.ql"))
     whole = middle.read_bytes()
     half = len(whole) // 2
-    for content in (whole[:half] + bytes([whole[half] ^ 1]) + whole[half + 1:], whole[:half]):
+    for content in (whole[:half] + bytes([whole[half] ^ 1]) + whole[half + 1 :], whole[:half]):
         middle.write_bytes(content)
-        for words in (["restore", "--force", "--at", early], ["restore", "--force"],
-                      ["backup", "verify"]):
+        for words in (
+            ["restore", "--force", "--at", early],
+            ["restore", "--force"],
+            ["backup", "verify"],
+        ):
             refused = run(source, *words, str(archive))
             assert refused.returncode == 1 and middle.name.encode() in refused.stderr, refused
     middle.write_bytes(whole)
     assert run(source, "backup", "verify", str(archive)).returncode == 0
     whole = last.read_bytes()
-    third = whole[:len(whole) // 3]
+    third = whole[: len(whole) // 3]
     for content in (third, third.ljust(len(whole), b"\0"), None):
         last.write_bytes(content) if content else last.unlink()
         for words in (["backup", "verify"], ["restore", "--force"]):

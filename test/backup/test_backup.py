@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Online backups and their restore into another cluster; export and import."""
+
 import json
 import os
 import subprocess
@@ -28,8 +29,9 @@ def source(tmp_path_factory):
         made.start()
         with http_to(made) as http:
             for begin in range(0, 20_000, 5_000):
-                items = [{"key": f"k{n}", "value": f"value {n}"}
-                         for n in range(begin, begin + 5_000)]
+                items = [
+                    {"key": f"k{n}", "value": f"value {n}"} for n in range(begin, begin + 5_000)
+                ]
                 assert http.post("/v1/kv:put_many", json={"items": items}).status_code == 200
             http.put("/v1/kv/%FF%00", content=b"\xfe")
             http.put("/v1/kv/ends?ttl=1h", content=b"x")
@@ -45,8 +47,9 @@ def source(tmp_path_factory):
 
 
 @SHAPES
-def test_a_backup_made_under_load_is_restored_into_another_cluster(source, directory, tmp_path,
-                                                                   shape):
+def test_a_backup_made_under_load_is_restored_into_another_cluster(
+    source, directory, tmp_path, shape
+):
     """Each key has a value from the start of the backup or later. Unchanged keys match exactly."""
     stop, tried = threading.Event(), {}
 
@@ -58,6 +61,7 @@ def test_a_backup_made_under_load_is_restored_into_another_cluster(source, direc
                 tried[key] = number
                 assert http.put(f"/v1/kv/{key}", content=str(number)).status_code == 200
                 number += 1
+
     writer = threading.Thread(target=write)
     writer.start()
     path = str(tmp_path / "all.qb")
@@ -79,8 +83,11 @@ def test_a_backup_made_under_load_is_restored_into_another_cluster(source, direc
         before, after = contents(source), contents(target)
         quiet = {k: v for k, v in before.items() if not k.startswith("busy")}
         assert {k: v for k, v in after.items() if not k.startswith("busy")} == quiet
-        assert all(int(value) <= tried[key] for key, (value, _) in after.items()
-                   if key.startswith(f"busy{len(shape)}-"))
+        assert all(
+            int(value) <= tried[key]
+            for key, (value, _) in after.items()
+            if key.startswith(f"busy{len(shape)}-")
+        )
         assert contents(target, "orders") == contents(source, "orders")
         said = json.loads(run(target, "keyspace", "info", "orders", "--json").stdout)
         assert said["keys_max"] == 100
@@ -105,11 +112,12 @@ def fill_queue(http):
     assert http.post("/v1/queues/jobs/produce", json={"messages": [dying]}).is_success
     for _ in range(2):
         taken = http.post("/v1/queues/jobs/consume", json={}).json()["messages"][0]
-        assert http.post("/v1/queues/jobs/nack",
-                         json={"receipts": [taken["receipt"]]}).is_success
+        assert http.post("/v1/queues/jobs/nack", json={"receipts": [taken["receipt"]]}).is_success
     messages = [{"body": f"of a {n}", "key": "a"} for n in range(3)]
-    messages += [{"body": "urgent", "priority": 9, "id": "upload-1"},
-                 {"body": "later", "delay": "1h", "ttl": "2h"}]
+    messages += [
+        {"body": "urgent", "priority": 9, "id": "upload-1"},
+        {"body": "later", "delay": "1h", "ttl": "2h"},
+    ]
     assert http.post("/v1/queues/jobs/produce", json={"messages": messages}).is_success
     urgent = http.post("/v1/queues/jobs/consume", json={}).json()["messages"][0]
     assert urgent["body"] == "urgent"  # and it is in flight when the backup is made
@@ -169,8 +177,11 @@ def fill_partitions(http, keys, each):
     assert http.post("/v1/queues/split/messages", content=b"dies").is_success
     taken = http.post("/v1/queues/split/consume", json={}).json()["messages"][0]
     assert http.post("/v1/queues/split/nack", json={"receipts": [taken["receipt"]]}).is_success
-    messages = [{"body": f"{key} {number} " + "x" * 200, "key": f"k{key}", "id": f"{key}-{number}"}
-                for number in range(each) for key in range(keys)]
+    messages = [
+        {"body": f"{key} {number} " + "x" * 200, "key": f"k{key}", "id": f"{key}-{number}"}
+        for number in range(each)
+        for key in range(keys)
+    ]
     assert http.post("/v1/queues/split/produce", json={"messages": messages}).is_success
     return messages
 
@@ -182,14 +193,17 @@ def test_a_queue_can_be_restored_into_fewer_partitions(source, directory, tmp_pa
         messages = fill_partitions(http, keys, each)
         try:
             assert run(source, "backup", path).returncode == 0
-            ids = [one["id"] for one in http.get("/v1/queues/split/messages?limit=1000")
-                   .json()["messages"]]
+            ids = [
+                one["id"]
+                for one in http.get("/v1/queues/split/messages?limit=1000").json()["messages"]
+            ]
         finally:
             for which in ("false", "true"):
                 assert http.delete(f"/v1/queues/split/messages?dead={which}").is_success
             assert http.delete("/v1/queues/split").is_success
-    with Cluster(directory, count=1, settings={"cluster.groups": groups,
-                                               "cluster.partitions": groups}) as target:
+    with Cluster(
+        directory, count=1, settings={"cluster.groups": groups, "cluster.partitions": groups}
+    ) as target:
         target.start()
         restored = run(target, "restore", path)
         assert restored.returncode == 0, restored.stderr
@@ -203,8 +217,9 @@ def test_a_queue_can_be_restored_into_fewer_partitions(source, directory, tmp_pa
             said = http.post("/v1/queues/split/produce", json={"messages": messages}).json()
             assert said["known"] == len(messages), "ids are remembered"
             seen = {key: [] for key in range(keys)}
-            while taken := http.post("/v1/queues/split/consume",
-                                     json={"limit": 50}).json()["messages"]:
+            while taken := http.post("/v1/queues/split/consume", json={"limit": 50}).json()[
+                "messages"
+            ]:
                 for message in taken:
                     key, number, _ = message["body"].split()
                     seen[int(key)].append(int(number))
@@ -219,7 +234,7 @@ def test_a_damaged_backup_is_not_restored_at_all(source, directory, tmp_path):
     whole = path.read_bytes()
     damaged = bytearray(whole)
     damaged[len(whole) // 2] ^= 1
-    for content in (bytes(damaged), whole[:-20], whole[:len(whole) // 2], b""):
+    for content in (bytes(damaged), whole[:-20], whole[: len(whole) // 2], b""):
         path.write_bytes(content)
         assert run(source, "backup", "verify", str(path)).returncode == 1
     path.write_bytes(damaged)
@@ -234,7 +249,8 @@ def test_keys_round_trip_through_export_and_import(source, directory, tmp_path):
     assert run(source, "kv", "export", str(path), "--prefix", "k1").returncode == 0
     lines = [json.loads(line) for line in path.read_text().splitlines()]
     assert sorted(line["key"] for line in lines) == sorted(
-        f"k{n}" for n in range(20_000) if str(n).startswith("1"))
+        f"k{n}" for n in range(20_000) if str(n).startswith("1")
+    )
     everything = run(source, "kv", "export").stdout
     with Cluster(directory, count=1) as target:
         target.start()
@@ -243,14 +259,16 @@ def test_keys_round_trip_through_export_and_import(source, directory, tmp_path):
         assert contents(target) == contents(source)
         wrong = run(target, "kv", "import", "-", stdin=b'{"key":"a","value":"1"}\n{}\n')
         assert wrong.returncode == 2 and b"line 2" in wrong.stderr
-        for line, why in [(b'{"key":"b","value":"1","tttl":"1h"}', b"unknown field 'tttl'"),
-                          (b'{"key":"b","value":1}', b"'value' must be a string"),
-                          (b'{"key":"b","value":"1","expires_at_ms":"5"}', b"a positive integer"),
-                          (b'{"key":"a","gone":false}', b"'gone' must be true"),
-                          (b'{"key":"a","value":"1","gone":true}', b"only one of"),
-                          (b'{"key":"b"}', b"has no value"),
-                          (b'{"value":"1"}', b"needs a key"),
-                          (b'["b"]', b"not a JSON object")]:
+        for line, why in [
+            (b'{"key":"b","value":"1","tttl":"1h"}', b"unknown field 'tttl'"),
+            (b'{"key":"b","value":1}', b"'value' must be a string"),
+            (b'{"key":"b","value":"1","expires_at_ms":"5"}', b"a positive integer"),
+            (b'{"key":"a","gone":false}', b"'gone' must be true"),
+            (b'{"key":"a","value":"1","gone":true}', b"only one of"),
+            (b'{"key":"b"}', b"has no value"),
+            (b'{"value":"1"}', b"needs a key"),
+            (b'["b"]', b"not a JSON object"),
+        ]:
             wrong = run(target, "kv", "import", "-", stdin=b'{"key":"a","value":"1"}\n\n' + line)
             assert wrong.returncode == 2 and b"line 3: " in wrong.stderr and why in wrong.stderr
         assert run(target, "kv", "get", "b").returncode == 1
@@ -301,8 +319,9 @@ def test_fencing_tokens_keep_increasing_after_a_restore(directory, tmp_path, sha
     assert tokens == sorted(set(tokens)) and tokens[-1] < 2**53
 
 
-def test_a_restore_survives_the_loss_of_a_node_and_every_replica_gets_it(source, directory,
-                                                                        tmp_path):
+def test_a_restore_survives_the_loss_of_a_node_and_every_replica_gets_it(
+    source, directory, tmp_path
+):
     path = str(tmp_path / "all.qb")
     assert run(source, "backup", path).returncode == 0
     with Cluster(directory) as target:
@@ -408,8 +427,10 @@ def test_a_live_restore_handles_expiring_fields_and_new_keys(directory, tmp_path
         client.flushall()
         done = run(cluster, "restore", path, "--prefix", "h")
         assert b"could not be restored" not in done.stderr, done
-        with subprocess.Popen([BINARY, "restore", path, "--prefix", "k", "--json", "--node",
-                               nodes_of(cluster)], stdout=subprocess.PIPE) as restore:
+        with subprocess.Popen(
+            [BINARY, "restore", path, "--prefix", "k", "--json", "--node", nodes_of(cluster)],
+            stdout=subprocess.PIPE,
+        ) as restore:
             created = sum(client.setnx(f"k{n * 7 % count}", "new") for n in range(count))
             said = json.load(restore.stdout)
         assert (said["stored"], said["kept"]) == (count - created, created)
@@ -456,8 +477,12 @@ class Interfering(Proxy):
         super().serve(client, body)
 
     def restore(self, *words):
-        return subprocess.run([BINARY, "restore", *words, "--node", self.address],
-                              capture_output=True, timeout=120, check=False)
+        return subprocess.run(
+            [BINARY, "restore", *words, "--node", self.address],
+            capture_output=True,
+            timeout=120,
+            check=False,
+        )
 
 
 @pytest.mark.parametrize("is_cut_off", [False, True])
@@ -475,6 +500,7 @@ def test_a_restore_fails_if_a_partly_restored_key_is_evicted(directory, tmp_path
                 if len(pushes) == 2:
                     client.flushall()
             return is_cut_off and len(pushes) == 3
+
         with Interfering(cluster.nodes[1], evict) as proxy:
             done = proxy.restore(path, "--prefix", "list")
         assert done.returncode != 0 and (is_cut_off or b"key was evicted" in done.stderr), done
@@ -491,21 +517,26 @@ def test_a_restore_says_what_is_missing_or_incomplete(source, directory, tmp_pat
         def is_second_commit(route, _):
             commits.append("/commit" in route)
             return sum(commits) == 2
+
         with Interfering(target.nodes[1], is_second_commit) as proxy:
             done = proxy.restore(path)
         assert done.returncode == 4 and b"may have a part of the backup" in done.stderr, done
 
 
 def test_a_slow_restore_shows_its_progress(source):
-    with subprocess.Popen([BINARY, "restore", "-", "--node", nodes_of(source)],
-                          stdin=subprocess.PIPE, stderr=subprocess.PIPE) as restore:
+    with subprocess.Popen(
+        [BINARY, "restore", "-", "--node", nodes_of(source)],
+        stdin=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    ) as restore:
         restore.stdin.write(bytes(2_000_000))
         time.sleep(5.1)
         assert b"reading the backup: 2.0 MB\n" in restore.communicate()[1]
 
 
 def test_a_misspelt_backup_subcommand_gets_a_suggestion_and_writes_no_file(
-        source, tmp_path, monkeypatch):
+    source, tmp_path, monkeypatch
+):
     monkeypatch.chdir(tmp_path)
     done = run(source, "backup", "verfy")
     assert done.returncode == 2 and b"did you mean verify?" in done.stderr, done
@@ -522,8 +553,14 @@ def test_a_restore_that_meets_the_memory_limit_leaves_no_temporary_key(directory
         client.config_set("maxmemory", "16mb")
 
         def wait_for_warning(is_shown):
-            cluster.wait(lambda: "" if is_shown == (
-                b"memory limit" in run(cluster, "cluster", "status").stdout) else "wrong status")
+            cluster.wait(
+                lambda: (
+                    ""
+                    if is_shown == (b"memory limit" in run(cluster, "cluster", "status").stdout)
+                    else "wrong status"
+                )
+            )
+
         wait_for_warning(True)
         client.flushall()
         wait_for_warning(False)
@@ -542,11 +579,23 @@ def test_a_backup_starts_again_if_its_node_loses_the_snapshots(directory, tmp_pa
                 cluster.nodes[1].kill()
                 cluster.start()
         return False
+
     with Cluster(directory, count=1) as cluster:
         assert run(cluster.start(), "kv", "put", "key", "value").returncode == 0
         with Interfering(cluster.nodes[1], restart_once) as proxy:
-            subprocess.run([BINARY, "backup", tmp_path / "all.qb", "--node", proxy.address,
-                            "--timeout", "60s"], timeout=120, check=True)
+            subprocess.run(
+                [
+                    BINARY,
+                    "backup",
+                    tmp_path / "all.qb",
+                    "--node",
+                    proxy.address,
+                    "--timeout",
+                    "60s",
+                ],
+                timeout=120,
+                check=True,
+            )
         assert len(requests) > 1
         assert run(cluster, "backup", "verify", tmp_path / "all.qb").returncode == 0
 
@@ -557,8 +606,9 @@ def test_a_slow_backup_keeps_its_snapshots_on_all_nodes(directory):
         with http_to(cluster.start()) as http:
             for number in range(160):
                 assert http.put(f"/v1/kv/{number}", content=os.urandom(1 << 20)).is_success
-        with subprocess.Popen([BINARY, "backup", "-", "--node", nodes_of(cluster)],
-                              stdout=subprocess.PIPE) as backup:
+        with subprocess.Popen(
+            [BINARY, "backup", "-", "--node", nodes_of(cluster)], stdout=subprocess.PIPE
+        ) as backup:
             for _ in range(620):  # the first group takes longer than the timeout of the nodes
                 backup.stdout.read(32 << 10)
                 time.sleep(1)

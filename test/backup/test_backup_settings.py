@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A restore brings back the settings and definitions of a cluster, not only its keys."""
+
 import json
 import os
 import subprocess
@@ -25,9 +26,14 @@ def settings(tmp_path):
 
 
 def run(node, *words, token=ROOT):
-    return subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}"], timeout=120,
-                          capture_output=True, text=True, check=False,
-                          env={**os.environ, "QUORATE_TOKEN": token})
+    return subprocess.run(
+        [BINARY, *words, "--node", f"127.0.0.1:{node.http}"],
+        timeout=120,
+        capture_output=True,
+        text=True,
+        check=False,
+        env={**os.environ, "QUORATE_TOKEN": token},
+    )
 
 
 def http_to(node, **who):
@@ -62,8 +68,11 @@ def test_users_and_tokens_log_in_after_a_restore(directory, tmp_path, settings, 
             token = http.post("/access/tokens", json=made).json()["token"]
             listed = [http.get(f"/access/{kind}").json() for kind in ("users", "tokens")]
             assert "hash" not in json.dumps(listed)
-        wait_until(lambda: http_to(node, auth=("ada", "correct horse battery")).get(
-            "/access/self").is_success)
+        wait_until(
+            lambda: (
+                http_to(node, auth=("ada", "correct horse battery")).get("/access/self").is_success
+            )
+        )
         refused = run(node, "backup", path, token=token)
         assert refused.returncode == 1 and "admin" in refused.stderr, refused
         done = run(node, "backup", path)
@@ -136,7 +145,11 @@ def test_caches_and_stream_jobs_are_restored(directory, tmp_path, settings, shap
             job = http.get("/v1/jobs/hot?pool=fast").json()
             assert (job["state"], job.get("error", "")) == ("waiting", "")
             assert (job["script"], job["interval_ms"], job["failures_max"], job["parallel"]) == (
-                hot["script"], 1_000, 3, 2)
+                hot["script"],
+                1_000,
+                3,
+                2,
+            )
             again = run(node, "restore", path, "--force")
             assert again.returncode == 0 and "stream job" not in again.stdout, again
             assert http.get("/v1/jobs/hot?pool=fast").json()["state"] == "waiting"

@@ -7,6 +7,7 @@ it, delete it, and run this file with QUORATE_BINARY set to the server of that r
 testdata/level1.tar.xz has the same files at format level 1, and must never be recorded again. A
 cluster of the previous release may still hold such records, so its backups must stay readable.
 """
+
 import ast
 import hashlib
 import pathlib
@@ -35,27 +36,43 @@ PARTS = "early", "late"
 
 
 def write_keys(port, part):
-    commands = [("SCRIPT", "LOAD", SCRIPT), ("FUNCTION", "LOAD", "REPLACE", LIBRARY),
-                "CONFIG SET notify-keyspace-events Eg", "CONFIG SET maxmemory 1gb",
-                "CONFIG SET fence-lifetime 86400", f"MSETEX 1 {part}newer v NX",
-                f"SETRANGE {part}large 10000 end", f"APPEND {part}large more",
-                *(f"SET {part}renewed v PXAT {FAR + later}" for later in range(3)),
-                f"ONCE {part} INCR {part}count", f"KV.LIMIT {part} 100 1 1000",
-                ("EVAL", "return redis.call('incr', KEYS[1])", 1, f"{part}count"),
-                ("PFADD", f"{part}dense", *range(3_000))]
+    commands = [
+        ("SCRIPT", "LOAD", SCRIPT),
+        ("FUNCTION", "LOAD", "REPLACE", LIBRARY),
+        "CONFIG SET notify-keyspace-events Eg",
+        "CONFIG SET maxmemory 1gb",
+        "CONFIG SET fence-lifetime 86400",
+        f"MSETEX 1 {part}newer v NX",
+        f"SETRANGE {part}large 10000 end",
+        f"APPEND {part}large more",
+        *(f"SET {part}renewed v PXAT {FAR + later}" for later in range(3)),
+        f"ONCE {part} INCR {part}count",
+        f"KV.LIMIT {part} 100 1 1000",
+        ("EVAL", "return redis.call('incr', KEYS[1])", 1, f"{part}count"),
+        ("PFADD", f"{part}dense", *range(3_000)),
+    ]
     for db, size in (0, 3), (5, 700):  # the compact encodings, and those with rows
         words = [f"element {number}" for number in range(size)]
         numbered = [word for pair in enumerate(words) for word in pair]
         commands += [
-            ("SELECT", db), ("SET", f"{part}text", "x" * size * 10, "PXAT", FAR),
-            ("RPUSH", f"{part}list", *words), ("SADD", f"{part}set", *words),
-            ("HSET", f"{part}hash", *numbered), ("ZADD", f"{part}zset", *numbered),
-            ("PFADD", f"{part}visitors", *words), f"PEXPIREAT {part}list {FAR}",
+            ("SELECT", db),
+            ("SET", f"{part}text", "x" * size * 10, "PXAT", FAR),
+            ("RPUSH", f"{part}list", *words),
+            ("SADD", f"{part}set", *words),
+            ("HSET", f"{part}hash", *numbered),
+            ("ZADD", f"{part}zset", *numbered),
+            ("PFADD", f"{part}visitors", *words),
+            f"PEXPIREAT {part}list {FAR}",
             *(("XADD", f"{part}stream", f"{n + 1}-0", "f", word) for n, word in enumerate(words)),
             f"XGROUP CREATE {part}stream group 0",
-            f"XREADGROUP GROUP group ada COUNT 2 STREAMS {part}stream >", f"XDEL {part}stream 2-0",
-            f"HPEXPIREAT {part}hash {FAR} FIELDS 1 1", ("SADD", f"{part}numbers", *range(size)),
-            ("RPUSH", "garbage", *words), "BLPOP garbage 1", "DEL garbage"]
+            f"XREADGROUP GROUP group ada COUNT 2 STREAMS {part}stream >",
+            f"XDEL {part}stream 2-0",
+            f"HPEXPIREAT {part}hash {FAR} FIELDS 1 1",
+            ("SADD", f"{part}numbers", *range(size)),
+            ("RPUSH", "garbage", *words),
+            "BLPOP garbage 1",
+            "DEL garbage",
+        ]
     send(port, *commands)
 
 
@@ -63,8 +80,14 @@ def write_locks(http, part):
     """Returns the fencing token of the lock that is named after the part."""
     call(http, f"POST /v1/locks/{part}-pool/acquire", owner="bob", lease="5m", permits=1, limit=3)
     call(http, f"POST /v1/locks/{part}-file/acquire", owner="bob", mode="shared")
-    call(http, f"POST /v1/locks/{part}-file/acquire", owner=part, lease="5m", wait="5m",
-         background=True)
+    call(
+        http,
+        f"POST /v1/locks/{part}-file/acquire",
+        owner=part,
+        lease="5m",
+        wait="5m",
+        background=True,
+    )
     return acquire(http, part, "ada").json()["token"]
 
 
@@ -82,44 +105,84 @@ def write_keyspace(http, part, token):
 def write_queues(http, part, token):
     path = f"/v1/queues/{part}"
     call(http, f"PUT {path}", deliveries_max=1)
-    call(http, f"POST {path}/produce?fence={part}={token}", messages=[
-        {"body": "long" * 1_000 * n, "key": "a", "headers": {"n": str(n)}, "id": str(n)}
-        for n in range(3)])
-    dead, = call(http, f"POST {path}/consume", limit=1)["messages"]
+    call(
+        http,
+        f"POST {path}/produce?fence={part}={token}",
+        messages=[
+            {"body": "long" * 1_000 * n, "key": "a", "headers": {"n": str(n)}, "id": str(n)}
+            for n in range(3)
+        ],
+    )
+    (dead,) = call(http, f"POST {path}/consume", limit=1)["messages"]
     call(http, f"POST {path}/nack", receipts=[dead["receipt"]])
     # The messages of this queue change with time, so they are loaded but not compared.
     call(http, f"PUT {path}-busy", partitions=2)
-    call(http, f"POST {path}-busy/produce", messages=[
-        {"body": "in flight", "priority": 3}, {"body": "later", "delay": "1h", "ttl": "2h"}])
+    call(
+        http,
+        f"POST {path}-busy/produce",
+        messages=[
+            {"body": "in flight", "priority": 3},
+            {"body": "later", "delay": "1h", "ttl": "2h"},
+        ],
+    )
     assert call(http, f"POST {path}-busy/consume", lease="5m", wait="5s")["messages"]
     call(http, f"POST {path}-busy/append", writer="job", first=1, bodies=["appended"])
 
 
 def write_tasks(http, part):
     """No worker has the label of the second task, so the run never ends and is never removed."""
+
     def take(number):
-        taken = call(http, f"POST /v1/workers/{part}/take", instance=instance, number=number,
-                     limit=1, wait="5s")
+        taken = call(
+            http,
+            f"POST /v1/workers/{part}/take",
+            instance=instance,
+            number=number,
+            limit=1,
+            wait="5s",
+        )
         return taken["tasks"][0]["attempt"]
 
     instance = call(http, f"PUT /v1/workers/{part}", cpu=1, lease="5m", labels=[part])["instance"]
-    call(http, f"POST /v1/runs/{part}/tasks", suite=part, shared="for all", retries=1, last=True,
-         tasks=[{"name": "flaky", "payload": "a", "labels": [part]},
-                {"name": "waiting", "labels": ["none"]}, {"name": "returned", "labels": [part],
-                                                          "after": [1]}])
+    call(
+        http,
+        f"POST /v1/runs/{part}/tasks",
+        suite=part,
+        shared="for all",
+        retries=1,
+        last=True,
+        tasks=[
+            {"name": "flaky", "payload": "a", "labels": [part]},
+            {"name": "waiting", "labels": ["none"]},
+            {"name": "returned", "labels": [part], "after": [1]},
+        ],
+    )
     for number, verdict in (1, "failed"), (2, "passed"):
-        call(http, "POST /v1/attempts/report", results=[
-            {"attempt": take(number), "verdict": verdict, "duration": "1s", "output": verdict}])
+        call(
+            http,
+            "POST /v1/attempts/report",
+            results=[
+                {"attempt": take(number), "verdict": verdict, "duration": "1s", "output": verdict}
+            ],
+        )
     call(http, "POST /v1/attempts/return", attempts=[take(3)], unfit=True, reason="no compiler")
 
 
 def write_job(http, part):
     worker = f"/v1/stream-workers/{part}"
     call(http, f"POST /v1/jobs/{part}/submit", script="SELECT 1")
-    job, = call(http, f"POST {worker}/take", slots=1, lease="5m")["jobs"]
+    (job,) = call(http, f"POST {worker}/take", slots=1, lease="5m")["jobs"]
     for number in 1, 2:
-        call(http, f"POST {worker}/complete", job=part, token=job["token"], number=number,
-             state=f"state {number}", rows=5, sources=[{"name": "orders", "rows": 5}])
+        call(
+            http,
+            f"POST {worker}/complete",
+            job=part,
+            token=job["token"],
+            number=number,
+            state=f"state {number}",
+            rows=5,
+            sources=[{"name": "orders", "rows": 5}],
+        )
         call(http, f"POST /v1/jobs/{part}/savepoint")
 
 
@@ -152,16 +215,26 @@ def observe_part(cluster, http, part):
     port = cluster.nodes[1].resp
     items = call(http, f"POST /v1/kv:scan?keyspace={part}", limit=10)["items"]
     field_ttls = f"HPEXPIRETIME {part}hash FIELDS 2 0 1"
-    return [fields(items, "key", "value"),
-            b"user" in run(cluster, "kv", "find", "names", "ada", "--keyspace", part).stdout,
-            send(port, field_ttls, "SELECT 5", field_ttls),
-            send(port, f"KV.USE {part}", "SELECT 2", "LRANGE list 0 -1"),
-            fields([get(f"keyspaces/{part}")], "keys_max", "compress_above"),
-            *(fields(get(f"queues/{part}/messages?dead={dead}")["messages"],
-                     "id", "key", "body", "headers") for dead in ("false", "true")),
-            get(f"caches/{part}-cache")["entries_max"],
-            call(http, f"POST /v1/caches/{part}-cache/get", key="page")["value"],
-            get(f"jobs/{part}")["script"]]
+    return [
+        fields(items, "key", "value"),
+        b"user" in run(cluster, "kv", "find", "names", "ada", "--keyspace", part).stdout,
+        send(port, field_ttls, "SELECT 5", field_ttls),
+        send(port, f"KV.USE {part}", "SELECT 2", "LRANGE list 0 -1"),
+        fields([get(f"keyspaces/{part}")], "keys_max", "compress_above"),
+        *(
+            fields(
+                get(f"queues/{part}/messages?dead={dead}")["messages"],
+                "id",
+                "key",
+                "body",
+                "headers",
+            )
+            for dead in ("false", "true")
+        ),
+        get(f"caches/{part}-cache")["entries_max"],
+        call(http, f"POST /v1/caches/{part}-cache/get", key="page")["value"],
+        get(f"jobs/{part}")["script"],
+    ]
 
 
 def observe(cluster):
@@ -178,14 +251,25 @@ def observe(cluster):
 def observe_installed(cluster):
     """Returns the data that a restore keeps only if it installs the images of the groups."""
     with http_to(cluster) as http:
-        return {part: [
-            fields(call(http, f"POST /v1/kv:scan?keyspace={part}", limit=10)["items"], "version"),
-            fields(call(http, f"GET /v1/runs/{part}/tasks?details=true&limit=2")["tasks"],
-                   "name", "state", "verdict"),
-            fields(call(http, f"GET /v1/suites/{part}/tests")["tests"], "name"),
-            *(call(http, f"GET /v1/jobs/{part}/state?savepoint={number}")["state"]
-              for number in (0, *call(http, f"GET /v1/jobs/{part}")["savepoints"]))]
-            for part in PARTS}
+        return {
+            part: [
+                fields(
+                    call(http, f"POST /v1/kv:scan?keyspace={part}", limit=10)["items"], "version"
+                ),
+                fields(
+                    call(http, f"GET /v1/runs/{part}/tasks?details=true&limit=2")["tasks"],
+                    "name",
+                    "state",
+                    "verdict",
+                ),
+                fields(call(http, f"GET /v1/suites/{part}/tests")["tests"], "name"),
+                *(
+                    call(http, f"GET /v1/jobs/{part}/state?savepoint={number}")["state"]
+                    for number in (0, *call(http, f"GET /v1/jobs/{part}")["savepoints"])
+                ),
+            ]
+            for part in PARTS
+        }
 
 
 def record(directory):
@@ -252,6 +336,7 @@ def test_a_node_opens_a_data_directory_of_the_baseline_release(directory, files)
 def test_a_node_refuses_a_directory_of_an_older_level_and_changes_nothing(directory, files):
     def contents():
         return {path: path.is_file() and path.read_bytes() for path in node.data.rglob("*")}
+
     with Cluster(directory, count=1, settings=SETTINGS, data={1: files / "data"}) as cluster:
         node = cluster.nodes[1]
         before = contents()

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Commands that delete or overwrite data, or that report a recovery, meet an empty source, the
 wrong keyspace or name, an interruption and a repetition. docs/internals/cli.md lists them all."""
+
 import json
 import types
 
@@ -27,6 +28,7 @@ def operator_of(cluster):
         done = run(cluster, *line.split(), stdin=stdin)
         assert done.returncode == code, done
         return (done.stdout + done.stderr).decode()
+
     return types.SimpleNamespace(say=say, node=cluster.nodes[1], port=cluster.nodes[1].resp)
 
 
@@ -40,8 +42,9 @@ def ours(shared):
 def copy(request, ours, tmp_path):
     with real_redis(tmp_path) as other:
         source, target = (other, ours.port) if request.param == "import" else (ours.port, other)
-        yield types.SimpleNamespace(source=source, target=target,
-                                    line=f"kv {request.param} redis://127.0.0.1:{other}")
+        yield types.SimpleNamespace(
+            source=source, target=target, line=f"kv {request.param} redis://127.0.0.1:{other}"
+        )
 
 
 def test_a_mirror_deletes_the_majority_of_keys_only_with_force(ours, copy):
@@ -64,8 +67,10 @@ def test_the_dry_run_of_a_copy_counts_and_changes_nothing(ours, copy):
     send(copy.target, "MSET list:0 x list:1 x extra x")
     before = everything(copy.target)
     assert "exists, so nothing was copied" in ours.say(f"{copy.line} --dry-run", 1)
-    assert ("nothing changed: 10 keys copied, 2 of them overwritten, 1 only in the target, "
-            "1 libraries copied\n") in ours.say(f"{copy.line} --force --dry-run")
+    assert (
+        "nothing changed: 10 keys copied, 2 of them overwritten, 1 only in the target, "
+        "1 libraries copied\n"
+    ) in ours.say(f"{copy.line} --force --dry-run")
     planned = json.loads(ours.say(f"{copy.line} --mirror --follow --dry-run --json"))
     assert everything(copy.target) == before
     done = json.loads(ours.say(f"{copy.line} --mirror --json"))
@@ -158,6 +163,7 @@ def test_a_whole_restore_survives_an_interruption_and_a_dry_run(ours, directory,
 
         def step(name):
             return fresh.node.client(60).post(f"/cluster/restore/{name}?restore=7&group=1", None)
+
         assert step("begin").ok
         assert "nothing changed: 10 stored" in fresh.say(f"{line} --dry-run")
         assert step("cancel").ok, "the dry run has replaced the running restore"
@@ -170,12 +176,24 @@ def test_a_whole_restore_survives_an_interruption_and_a_dry_run(ours, directory,
 # Each row has the commands that make an object, the deletion, and the results of its first and its
 # second run. "{}" is the name of the object.
 DELETIONS = [
-    (["keyspace create {}", "kv put a 1 --keyspace {}"], "kv delete a --keyspace {}",
-     "1 deleted", "0 deleted"),
-    (["keyspace create {}", "kv put a 1 --keyspace {}"], "kv delete-range --all --keyspace {}",
-     "1 deleted", "0 deleted"),
-    (["keyspace create {}", "kv create-index i f --keyspace {}"], "kv delete-index i --keyspace {}",
-     "ok", "no such index"),
+    (
+        ["keyspace create {}", "kv put a 1 --keyspace {}"],
+        "kv delete a --keyspace {}",
+        "1 deleted",
+        "0 deleted",
+    ),
+    (
+        ["keyspace create {}", "kv put a 1 --keyspace {}"],
+        "kv delete-range --all --keyspace {}",
+        "1 deleted",
+        "0 deleted",
+    ),
+    (
+        ["keyspace create {}", "kv create-index i f --keyspace {}"],
+        "kv delete-index i --keyspace {}",
+        "ok",
+        "no such index",
+    ),
     (["keyspace create {}"], "keyspace delete {}", "dropped", "not_found"),
     (["queue produce {} x"], "queue purge {}", "removed 1", "removed 0"),
     (["queue produce {} x"], "queue redrive {}", "sent again: 0", "sent again: 0"),
@@ -187,8 +205,9 @@ DELETIONS = [
 
 
 @pytest.mark.parametrize("setup, line, first, second", DELETIONS, ids=[row[1] for row in DELETIONS])
-def test_a_deletion_touches_only_its_object_and_says_when_it_repeats(ours, setup, line, first,
-                                                                     second):
+def test_a_deletion_touches_only_its_object_and_says_when_it_repeats(
+    ours, setup, line, first, second
+):
     prefix = "-".join(line.split()[:2])
     names = [f"{prefix}-{number}" for number in range(2)]
     for name in names:
@@ -203,15 +222,25 @@ def test_a_deletion_touches_only_its_object_and_says_when_it_repeats(ours, setup
 def test_an_interrupted_deletion_of_a_range_is_completed_by_a_repetition(ours):
     send(ours.port, "SET b 1", *[f"SET a{number} 1" for number in range(10_005)])
     interrupt_after(ours.node, "kv delete-range a".split(), b"delete_range")
-    left, = send(ours.port, "KEYS a*")
+    (left,) = send(ours.port, "KEYS a*")
     assert left and ours.say("kv delete-range a") == f"{len(left)} deleted\n"
     assert send(ours.port, "KEYS *") == [[b"b"]]
 
 
-@pytest.mark.parametrize("line", [
-    "stream delete wrong", "stream savepoint wrong --delete 1", "runs delete wrong",
-    "workers delete wrong", "user delete wrong", "token delete wrong", "backup forget wrong",
-    "cluster delete-node 7 --force", "kv reset-fence lock --keyspace wrong",
-    "queue reset-fence wrong lock"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "stream delete wrong",
+        "stream savepoint wrong --delete 1",
+        "runs delete wrong",
+        "workers delete wrong",
+        "user delete wrong",
+        "token delete wrong",
+        "backup forget wrong",
+        "cluster delete-node 7 --force",
+        "kv reset-fence lock --keyspace wrong",
+        "queue reset-fence wrong lock",
+    ],
+)
 def test_the_deletion_of_an_unknown_object_fails(ours, line):
     assert "not_found" in ours.say(line, 1)

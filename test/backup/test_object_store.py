@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs the guide's pipes through age and rclone, against a real S3-compatible server."""
+
 import os
 import pathlib
 import re
@@ -18,14 +19,27 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 @pytest.mark.soak
 def test_a_backup_is_encrypted_uploaded_and_restored(directory, tmp_path):
     minio = Minio(directory)
-    remote = {"TYPE": "s3", "PROVIDER": "Minio", "ENDPOINT": f"http://{minio.address}",
-              "ACCESS_KEY_ID": USER, "SECRET_ACCESS_KEY": PASSWORD}
-    environment = {"PATH": f"{os.path.dirname(BINARY)}:{minio.path}", "HOME": str(tmp_path),
-                   **{f"RCLONE_CONFIG_S3_{name}": value for name, value in remote.items()}}
+    remote = {
+        "TYPE": "s3",
+        "PROVIDER": "Minio",
+        "ENDPOINT": f"http://{minio.address}",
+        "ACCESS_KEY_ID": USER,
+        "SECRET_ACCESS_KEY": PASSWORD,
+    }
+    environment = {
+        "PATH": f"{os.path.dirname(BINARY)}:{minio.path}",
+        "HOME": str(tmp_path),
+        **{f"RCLONE_CONFIG_S3_{name}": value for name, value in remote.items()},
+    }
 
     def shell(script, cluster):
-        return subprocess.run(["bash", "-eo", "pipefail", "-c", script], cwd=tmp_path, timeout=300,
-                              env={**environment, "QUORATE_NODES": nodes_of(cluster)}, check=False)
+        return subprocess.run(
+            ["bash", "-eo", "pipefail", "-c", script],
+            cwd=tmp_path,
+            timeout=300,
+            env={**environment, "QUORATE_NODES": nodes_of(cluster)},
+            check=False,
+        )
 
     guide = (ROOT / "docs/reference/backup.md").read_text()
     upload, check, download = re.findall(r"^.*rclone r?cat .*$", guide, re.M)

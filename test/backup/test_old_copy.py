@@ -4,6 +4,7 @@
 Raft cannot tolerate that: writes that a majority had acknowledged may be lost. The cluster must
 report it, and continue with equal replicas.
 """
+
 import re
 import shutil
 
@@ -57,8 +58,13 @@ def test_writes_lost_to_an_old_disk_copy_are_reported_and_replicas_converge(clus
     three.start()
     put_all(one, "after")  # the loss cannot be detected yet
     two.start()
-    cluster.wait(lambda: "" if not two.ready() and "older copy" in why_of(two)
-                 else "node 2 does not say what was lost")
+    cluster.wait(
+        lambda: (
+            ""
+            if not two.ready() and "older copy" in why_of(two)
+            else "node 2 does not say what was lost"
+        )
+    )
     cluster.wait_healthy()
     assert " diverged " in two.log_text()
     metrics = two.client().get("/metrics").body.decode()

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Follows the recovery procedures of docs/operations and docs/guide step by step."""
+
 import json
 import os
 import pathlib
@@ -48,20 +49,42 @@ def test_the_data_of_one_surviving_node_is_restored_into_a_new_cluster(directory
         cluster.wait(lambda: "it leads yet" if leads_the_meta_group(left) else "")
         for node in lost:
             node.start()
-        cluster.wait(lambda: "" if all("Do not delete" in (node.status() or {"ready_why": ""})
-                                       ["ready_why"] for node in lost) else "no warning")
+        cluster.wait(
+            lambda: (
+                ""
+                if all(
+                    "Do not delete" in (node.status() or {"ready_why": ""})["ready_why"]
+                    for node in lost
+                )
+                else "no warning"
+            )
+        )
         cluster.wait(lambda: "it serves" if left.ready() else "")
         address = f"127.0.0.1:{left.http}"
-        seen = subprocess.run([BINARY, "cluster", "status", "--node", address],
-                              capture_output=True, text=True, timeout=60, check=False)
+        seen = subprocess.run(
+            [BINARY, "cluster", "status", "--node", address],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
         assert seen.returncode == 3 and "A majority is permanently lost" in seen.stdout, seen
-        seen = subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{lost[0].http}"],
-                              capture_output=True, text=True, timeout=60, check=False)
+        seen = subprocess.run(
+            [BINARY, "cluster", "status", "--node", f"127.0.0.1:{lost[0].http}"],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
         assert "does not know the members" in seen.stdout and "upgrade" not in seen.stdout, seen
         done = run(cluster, "backup", rescue, "--survivor")
         assert done.returncode == 2 and b"name it with --node" in done.stderr, done
-        done = subprocess.run([BINARY, "backup", rescue, "--survivor", "--node", address],
-                              capture_output=True, timeout=60, check=False)
+        done = subprocess.run(
+            [BINARY, "backup", rescue, "--survivor", "--node", address],
+            capture_output=True,
+            timeout=60,
+            check=False,
+        )
         assert done.returncode == 0, done.stderr
         keep(cluster)
     with Cluster(f"{directory}/new") as cluster:
@@ -117,8 +140,10 @@ def test_nodes_that_joined_later_restart_after_all_addresses_have_changed(cluste
         assert node.stop() == 0
         node.raft = free_port()
     for node in cluster.nodes.values():
-        node.configure({"nodes": [n.address for n in cluster.nodes.values()], "groups": GROUPS},
-                       cluster.settings)
+        node.configure(
+            {"nodes": [n.address for n in cluster.nodes.values()], "groups": GROUPS},
+            cluster.settings,
+        )
         node.start()
     cluster.wait_healthy()
     client = cluster.nodes[5].client()
@@ -131,9 +156,15 @@ def test_the_cron_example_survives_an_outage(directory):
     with Cluster(directory, count=1) as cluster:
         node = cluster.start().nodes[1]
         job = subprocess.Popen(
-            [sys.executable, EXAMPLES / "cron.py", "0.1"], stdout=subprocess.PIPE, text=True,
-            env={**os.environ, "PYTHONPATH": str(EXAMPLES.parent),
-                 "QUORATE_NODES": f"127.0.0.1:{node.http}"})
+            [sys.executable, EXAMPLES / "cron.py", "0.1"],
+            stdout=subprocess.PIPE,
+            text=True,
+            env={
+                **os.environ,
+                "PYTHONPATH": str(EXAMPLES.parent),
+                "QUORATE_NODES": f"127.0.0.1:{node.http}",
+            },
+        )
         try:
             reads_until(job, "report 3")
             node.kill()
@@ -160,18 +191,33 @@ class Secured:
         token.chmod(0o600)
         numbers = [str(number) for number in range(1, count + 1)]
         assert self.run("certs", "node", *numbers, "--dir", str(self.certs)).returncode == 0
-        self.cluster = Cluster(f"{directory}/cluster", count=count, settings={
-            "tls.directory": str(self.certs), "access.control": True,
-            "access.root_token_file": str(token)})
+        self.cluster = Cluster(
+            f"{directory}/cluster",
+            count=count,
+            settings={
+                "tls.directory": str(self.certs),
+                "access.control": True,
+                "access.root_token_file": str(token),
+            },
+        )
         self.node = self.cluster.nodes[1]
         nodes = ",".join(f"127.0.0.1:{node.http}" for node in self.cluster.nodes.values())
-        self.environment = {**os.environ, "QUORATE_NODES": nodes,
-                            "QUORATE_TLS_AUTHORITY": str(self.certs / "ca.pem"),
-                            "QUORATE_TOKEN": "r" * 48}
+        self.environment = {
+            **os.environ,
+            "QUORATE_NODES": nodes,
+            "QUORATE_TLS_AUTHORITY": str(self.certs / "ca.pem"),
+            "QUORATE_TOKEN": "r" * 48,
+        }
 
     def run(self, *words):
-        return subprocess.run([BINARY, *words], capture_output=True, text=True, timeout=60,
-                              env=getattr(self, "environment", None), check=False)
+        return subprocess.run(
+            [BINARY, *words],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            env=getattr(self, "environment", None),
+            check=False,
+        )
 
     def wait(self, *words, until, within=60):
         end = time.monotonic() + within
@@ -193,8 +239,20 @@ def test_a_job_runs_in_a_cluster_with_tls_and_access_control(directory, tmp_path
         secured.wait("kv", "put", "a", "1", until=lambda done: done.returncode == 0)
         with open(tmp_path / "worker.log", "wb") as log:
             worker = subprocess.Popen(
-                ["setpriv", "--pdeathsig", "KILL", BINARY, "stream", "worker", "--cluster",
-                 f"127.0.0.1:{secured.node.resp}"], stdout=log, stderr=log, env=secured.environment)
+                [
+                    "setpriv",
+                    "--pdeathsig",
+                    "KILL",
+                    BINARY,
+                    "stream",
+                    "worker",
+                    "--cluster",
+                    f"127.0.0.1:{secured.node.resp}",
+                ],
+                stdout=log,
+                stderr=log,
+                env=secured.environment,
+            )
         try:
             submitted = secured.run("stream", "submit", str(script))
             assert submitted.returncode == 0, submitted
@@ -208,12 +266,19 @@ def test_a_job_runs_in_a_cluster_with_tls_and_access_control(directory, tmp_path
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="not on this machine: openssl")
 def test_an_expired_certificate_is_reported_as_expired(directory):
     secured = Secured(directory)
-    for words in ("req -new -key node-1.key -subj /CN=node-1 -out request "
-                  "-addext subjectAltName=IP:127.0.0.1",
-                  "x509 -req -in request -copy_extensions copy -CA ca.pem -CAkey ca.key "
-                  "-days 0 -out node-1.pem"):
-        subprocess.run(["openssl", *words.split()], check=True, timeout=60, capture_output=True,
-                       cwd=secured.certs)
+    for words in (
+        "req -new -key node-1.key -subj /CN=node-1 -out request "
+        "-addext subjectAltName=IP:127.0.0.1",
+        "x509 -req -in request -copy_extensions copy -CA ca.pem -CAkey ca.key "
+        "-days 0 -out node-1.pem",
+    ):
+        subprocess.run(
+            ["openssl", *words.split()],
+            check=True,
+            timeout=60,
+            capture_output=True,
+            cwd=secured.certs,
+        )
     time.sleep(2)  # until it has expired; OpenSSL 3.5 refuses a negative number of days
     with secured.cluster:
         secured.node.start()
@@ -245,6 +310,11 @@ def test_a_new_ca_replaces_a_ca_whose_key_is_lost(directory):
                 assert node.stop() == 0
                 assert secured.run("kv", "put", "round", str(number)).returncode == 0
                 node.start()
-                secured.wait("cluster", "status", "--node", f"127.0.0.1:{node.http}",
-                             until=lambda done: "is ready" in done.stdout)
+                secured.wait(
+                    "cluster",
+                    "status",
+                    "--node",
+                    f"127.0.0.1:{node.http}",
+                    until=lambda done: "is ready" in done.stdout,
+                )
         assert secured.run("kv", "get", "round").stdout == "3"

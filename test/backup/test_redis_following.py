@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A copy follows its source in each direction: from Redis, to Redis, and between keyspaces."""
+
 import contextlib
 import random
 import re
@@ -39,12 +40,17 @@ def ours(shared):
 @contextlib.contextmanager
 def following(cluster, *words):
     """Yields the process once its first copy is complete."""
-    with subprocess.Popen([BINARY, *words, "--node", nodes_of(cluster)], stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT, text=True) as process:
+    with subprocess.Popen(
+        [BINARY, *words, "--node", nodes_of(cluster)],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    ) as process:
         try:
             said = []
-            assert any("Stop the writers" in line or said.append(line)
-                       for line in process.stdout), said
+            assert any(
+                "Stop the writers" in line or said.append(line) for line in process.stdout
+            ), said
             yield process
         finally:
             process.kill()
@@ -71,9 +77,13 @@ def catch_up(source, target, first=()):
 
 
 def busy_step(n):
-    return [("INCR", "{w}count"), ("RPUSH", "{w}list", n), ("LTRIM", "{w}list", -50, -1),
-            ("XADD", "{w}log", "MAXLEN", 700, "*", "n", n),
-            ("XREADGROUP", "GROUP", "g", n % 3, "COUNT", 1, "STREAMS", "{w}log", ">")]
+    return [
+        ("INCR", "{w}count"),
+        ("RPUSH", "{w}list", n),
+        ("LTRIM", "{w}list", -50, -1),
+        ("XADD", "{w}log", "MAXLEN", 700, "*", "n", n),
+        ("XREADGROUP", "GROUP", "g", n % 3, "COUNT", 1, "STREAMS", "{w}log", ">"),
+    ]
 
 
 BUSY_STREAM = [*[("XADD", "{w}log", "*", "n", 0)] * 600, "XGROUP CREATE {w}log g 0"]
@@ -85,11 +95,18 @@ def export_under_writes(ours, port):
     with contextlib.ExitStack() as writers:
         writers.enter_context(writing(source, busy_step))
         with following(ours, *ends("export", source, port)[2]) as process:
-            assert re.search(r"\d.* behind; the final pause would now take about \d",
-                             process.stdout.readline())
+            assert re.search(
+                r"\d.* behind; the final pause would now take about \d", process.stdout.readline()
+            )
             writers.close()
-            send(source, "DEL many:7", "SELECT 6", "SET late 1", "FUNCTION FLUSH",
-                 ("FUNCTION", "LOAD", LIBRARY.replace("shop", "late")))
+            send(
+                source,
+                "DEL many:7",
+                "SELECT 6",
+                "SET late 1",
+                "FUNCTION FLUSH",
+                ("FUNCTION", "LOAD", LIBRARY.replace("shop", "late")),
+            )
             finish(process)
     assert_same(everything(port), everything(source))
 
@@ -113,16 +130,23 @@ def test_an_export_follows_a_keyspace_into_a_newer_server(ours, tmp_path, progra
 
 def test_an_export_overwrites_only_on_request_and_refuses_what_it_cannot_do(ours, tmp_path):
     send(ours.nodes[1].resp, "SET a ours", "SELECT 5", "SET b ours")
-    with real_redis(tmp_path) as new, real_redis(tmp_path, "--databases", "2") as small, \
-            real_redis(tmp_path, "--cluster-enabled", "yes", "--cluster-port",
-                       str(free_port())) as shard:
+    with (
+        real_redis(tmp_path) as new,
+        real_redis(tmp_path, "--databases", "2") as small,
+        real_redis(
+            tmp_path, "--cluster-enabled", "yes", "--cluster-port", str(free_port())
+        ) as shard,
+    ):
         send(new, "MSET a theirs extra 1")
         for port, flags, error in (
-                (new, [], b"the key a of database 0 of Redis exists"),
-                (new, ["--follow"], b"use --mirror"), (new, ["--prefix", "a"], b"--prefix"),
-                (new, ["--force"], b"'extra': it exists only in Redis"),
-                (small, [], b"Redis has no database 5"), (shard, [], b"Redis Cluster"),
-                (ours.nodes[2].resp, ["--mirror"], b"refers to the target")):
+            (new, [], b"the key a of database 0 of Redis exists"),
+            (new, ["--follow"], b"use --mirror"),
+            (new, ["--prefix", "a"], b"--prefix"),
+            (new, ["--force"], b"'extra': it exists only in Redis"),
+            (small, [], b"Redis has no database 5"),
+            (shard, [], b"Redis Cluster"),
+            (ours.nodes[2].resp, ["--mirror"], b"refers to the target"),
+        ):
             done = run(ours, "kv", "export", f"redis://127.0.0.1:{port}", *flags)
             assert done.returncode != 0 and error in done.stderr, done
         assert b"requires an export to redis" in run(ours, "kv", "export", "--follow").stderr
@@ -130,7 +154,9 @@ def test_an_export_overwrites_only_on_request_and_refuses_what_it_cannot_do(ours
         assert_same(everything(new), everything(ours.nodes[1].resp))
         done = run(ours, "kv", "export", f"redis://127.0.0.1:{small}/1", "--keyspace", "db5")
         assert done.returncode == 0 and send(small, "DBSIZE", "SELECT 1", "KEYS *")[::2] == [
-            0, [b"b"]], done
+            0,
+            [b"b"],
+        ], done
 
 
 @DIRECTIONS
@@ -167,8 +193,14 @@ def xadd_calls(port):
 def test_only_the_changes_of_a_stream_are_copied_again(ours, tmp_path, direction):
     with real_redis(tmp_path) as other:
         source, target, words = ends(direction, ours.nodes[1].resp, other)
-        send(source, *entries("s", 1_500), "XGROUP CREATE s g 0", "XGROUP CREATE s old 0",
-             "XREADGROUP GROUP g ada COUNT 9 STREAMS s >", "XDEL s 2-1")
+        send(
+            source,
+            *entries("s", 1_500),
+            "XGROUP CREATE s g 0",
+            "XGROUP CREATE s old 0",
+            "XREADGROUP GROUP g ada COUNT 9 STREAMS s >",
+            "XDEL s 2-1",
+        )
 
         def version_of_copy():
             """Changes if the stream is copied whole."""
@@ -178,31 +210,55 @@ def test_only_the_changes_of_a_stream_are_copied_again(ours, tmp_path, direction
 
         with following(ours, *words) as process:
             before = version_of_copy()
-            for commands in (["XADD s 2000-1 f new", "XTRIM s MINID 5", f"PEXPIREAT s {FAR}"],
-                             ["XDEL s 20-1 1400-1", "XADD s 2001-1 f new", "XDEL s 2001-1"],
-                             ["XREADGROUP GROUP g bob COUNT 3 STREAMS s >", "XDEL s 11-1"]):
+            for commands in (
+                ["XADD s 2000-1 f new", "XTRIM s MINID 5", f"PEXPIREAT s {FAR}"],
+                ["XDEL s 20-1 1400-1", "XADD s 2001-1 f new", "XDEL s 2001-1"],
+                ["XREADGROUP GROUP g bob COUNT 3 STREAMS s >", "XDEL s 11-1"],
+            ):
                 send(source, "MULTI", *commands, "EXEC")
                 catch_up(source, target)
-            send(source, "PERSIST s", "XACK s g 1-1 6-1", "XCLAIM s g eve 0 10-1",
-                 "XGROUP DELCONSUMER s g bob", "XGROUP DESTROY s old", "XGROUP CREATE s new $")
+            send(
+                source,
+                "PERSIST s",
+                "XACK s g 1-1 6-1",
+                "XCLAIM s g eve 0 10-1",
+                "XGROUP DELCONSUMER s g bob",
+                "XGROUP DESTROY s old",
+                "XGROUP CREATE s new $",
+            )
             finish(process)
         assert version_of_copy() == before
         assert_same(everything(target), everything(source))
 
 
 @DIRECTIONS
-@pytest.mark.parametrize("commands", [
-    ["DEL s", *entries("s", 200, "other")],
-    ["RENAME spare s"],
-    ["XTRIM s MAXLEN 0", "XSETID s 0-0 ENTRIESADDED 0", *entries("s", 200, "other")],
-    ["XADD s 300-1 f a", "XGROUP CREATE s g 200-1", "XREADGROUP GROUP g c STREAMS s >",
-     "XDEL s 300-1"],
-    [f"PEXPIREAT s {FAR}", "XGROUP CREATE s g 0",
-     "XDEL s 199-1 200-1", "XSETID s 200-1 MAXDELETEDID 0-1", "XSETID s 198-1 ENTRIESADDED 198",
-     "XADD s 199-1 f other", "XADD s 200-1 f a"]],
-    ids=["deleted", "renamed", "emptied", "pending", "rewound"])
-def test_a_stream_is_copied_whole_if_its_changes_do_not_suffice(ours, tmp_path, direction,
-                                                                commands):
+@pytest.mark.parametrize(
+    "commands",
+    [
+        ["DEL s", *entries("s", 200, "other")],
+        ["RENAME spare s"],
+        ["XTRIM s MAXLEN 0", "XSETID s 0-0 ENTRIESADDED 0", *entries("s", 200, "other")],
+        [
+            "XADD s 300-1 f a",
+            "XGROUP CREATE s g 200-1",
+            "XREADGROUP GROUP g c STREAMS s >",
+            "XDEL s 300-1",
+        ],
+        [
+            f"PEXPIREAT s {FAR}",
+            "XGROUP CREATE s g 0",
+            "XDEL s 199-1 200-1",
+            "XSETID s 200-1 MAXDELETEDID 0-1",
+            "XSETID s 198-1 ENTRIESADDED 198",
+            "XADD s 199-1 f other",
+            "XADD s 200-1 f a",
+        ],
+    ],
+    ids=["deleted", "renamed", "emptied", "pending", "rewound"],
+)
+def test_a_stream_is_copied_whole_if_its_changes_do_not_suffice(
+    ours, tmp_path, direction, commands
+):
     with real_redis(tmp_path) as other:
         source, target, words = ends(direction, ours.nodes[1].resp, other)
         send(source, *entries("s", 200), *entries("spare", 200, "other"))
@@ -237,17 +293,30 @@ def test_the_final_pause_writes_only_the_streams_that_differ(ours, tmp_path, dir
     with real_redis(tmp_path) as other:
         source, target, words = ends(direction, ours.nodes[1].resp, other)
         for key in (f"s{number}" for number in range(30)):
-            send(source, *entries(key, 120 if key == "s0" else 4), f"XGROUP CREATE {key} g 0",
-                 f"XGROUP CREATE {key} idle $", f"XREADGROUP GROUP g ada COUNT 2 STREAMS {key} >")
+            send(
+                source,
+                *entries(key, 120 if key == "s0" else 4),
+                f"XGROUP CREATE {key} g 0",
+                f"XGROUP CREATE {key} idle $",
+                f"XREADGROUP GROUP g ada COUNT 2 STREAMS {key} >",
+            )
         with following(ours, *words) as process:
             before = count_writes()
             finish(process)
         assert count_writes() == before
         with following(ours, *words, "--mirror") as process:
-            send(source, "XACK s0 g 1-1", "XACK s1 g 2-1", "XCLAIM s2 g eve 0 1-1",
-                 "XCLAIM s3 g ada 0 1-1 IDLE 3600000 JUSTID", "XGROUP SETID s4 g 3-1",
-                 "XGROUP CREATECONSUMER s5 idle bob", "XGROUP DESTROY s6 idle", "XSETID s7 9-9",
-                 "XREADGROUP GROUP g ada STREAMS s8 0")
+            send(
+                source,
+                "XACK s0 g 1-1",
+                "XACK s1 g 2-1",
+                "XCLAIM s2 g eve 0 1-1",
+                "XCLAIM s3 g ada 0 1-1 IDLE 3600000 JUSTID",
+                "XGROUP SETID s4 g 3-1",
+                "XGROUP CREATECONSUMER s5 idle bob",
+                "XGROUP DESTROY s6 idle",
+                "XSETID s7 9-9",
+                "XREADGROUP GROUP g ada STREAMS s8 0",
+            )
             finish(process)
         assert_same(everything(target), everything(source))
         assert send(target, "XPENDING s3 g IDLE 3000000 - + 9") != [[]]
@@ -261,11 +330,20 @@ def test_random_changes_of_a_stream_arrive(ours, tmp_path, direction):
 
     def step(n):
         some, name = f"{chance.randrange(1, 600 + n)}-1", chance.choice("abc")
-        return [("XADD", "s", f"{600 + n}-1", "f", n), chance.choice([
-            ("XDEL", "s", some), ("XTRIM", "s", "MAXLEN", 500), ("XACK", "s", "g", some),
-            ("XREADGROUP", "GROUP", "g", name, "COUNT", 9, "STREAMS", "s", ">"),
-            ("XCLAIM", "s", "g", name, 0, some), ("XGROUP", "CREATECONSUMER", "s", "g", n % 9),
-            ("XGROUP", "DELCONSUMER", "s", "g", chance.choice([name, *range(9)]))])]
+        return [
+            ("XADD", "s", f"{600 + n}-1", "f", n),
+            chance.choice(
+                [
+                    ("XDEL", "s", some),
+                    ("XTRIM", "s", "MAXLEN", 500),
+                    ("XACK", "s", "g", some),
+                    ("XREADGROUP", "GROUP", "g", name, "COUNT", 9, "STREAMS", "s", ">"),
+                    ("XCLAIM", "s", "g", name, 0, some),
+                    ("XGROUP", "CREATECONSUMER", "s", "g", n % 9),
+                    ("XGROUP", "DELCONSUMER", "s", "g", chance.choice([name, *range(9)])),
+                ]
+            ),
+        ]
 
     with real_redis(tmp_path) as other:
         source, target, words = ends(direction, ours.nodes[1].resp, other)
@@ -280,11 +358,14 @@ def test_random_changes_of_a_stream_arrive(ours, tmp_path, direction):
             assert everything(target) == everything(source), seed
 
 
-@pytest.mark.parametrize("flags, uses_url", [([], False), (["--partitions", "3"], False),
-                                             (["--partitions", "3"], True)])
+@pytest.mark.parametrize(
+    "flags, uses_url", [([], False), (["--partitions", "3"], False), (["--partitions", "3"], True)]
+)
 def test_the_guide_gives_a_keyspace_in_use_more_partitions(ours, flags, uses_url):
-    create, copy = (shlex.split(line, comments=True)[1:]
-                    for line in blocks("text", "redis-moving")[-1].splitlines())
+    create, copy = (
+        shlex.split(line, comments=True)[1:]
+        for line in blocks("text", "redis-moving")[-1].splitlines()
+    )
     port, old, new = ours.nodes[3].resp, ("KV.USE", "shop"), ("KV.USE", "shop2")
     for name in ("shop", "shop2"):
         run(ours, "keyspace", "delete", name)
@@ -314,8 +395,10 @@ def test_an_export_of_a_volatile_keyspace_starts_again_when_it_is_emptied(ours, 
     assert run(ours, "keyspace", "create", "pages", "--volatile", "--group", "4").returncode == 0
     port, first = ours.nodes[1].resp, ("KV.USE", "pages")
     send(port, first, "SET lost 1")
-    with real_redis(tmp_path) as new, following(ours, *ends("export", port, new)[2], "--keyspace",
-                                                "pages") as process:
+    with (
+        real_redis(tmp_path) as new,
+        following(ours, *ends("export", port, new)[2], "--keyspace", "pages") as process,
+    ):
         catch_up(port, new, [first])
         successor = ours.followers(4)[0]
         assert run(ours, "cluster", "transfer", "4", str(successor.number)).returncode == 0
@@ -377,11 +460,15 @@ for n = 1, 2000 do redis.call('SET', 'page:' .. n, text(30000), 'EX', 86400) end
 @pytest.mark.parametrize("busy", ["stream", "sorted_set"])
 def test_the_final_pause_is_a_small_share_of_the_first_copy(directory, tmp_path, busy):
     """Run it with -s for the figures. A busy sorted set is copied whole, so it has no bound."""
+
     def step(n):
-        return [("INCR", "steps"), ("SET", f"session:{n * 7919 % 220_000}", n, "PXAT", FAR),
-                ("HINCRBY", f"user:{n * 7919 % 45_000}", "visits", 1),
-                ("XADD", "events", f"{300_000 + n}-1", "user", n),
-                *[("ZINCRBY", "scores", 1, f"player:{n}")] * (busy == "sorted_set")]
+        return [
+            ("INCR", "steps"),
+            ("SET", f"session:{n * 7919 % 220_000}", n, "PXAT", FAR),
+            ("HINCRBY", f"user:{n * 7919 % 45_000}", "visits", 1),
+            ("XADD", "events", f"{300_000 + n}-1", "user", n),
+            *[("ZINCRBY", "scores", 1, f"player:{n}")] * (busy == "sorted_set"),
+        ]
 
     def move(direction, other):
         """Returns the share, and the writer's steps."""
@@ -397,15 +484,20 @@ def test_the_final_pause_is_a_small_share_of_the_first_copy(directory, tmp_path,
                 stopped = time.monotonic()
                 finish(process)
                 pause = time.monotonic() - stopped
-        print(f"\n{direction}, busy {busy}: first copy {first_copy:.1f} s, pause {pause:.2f} s, "
-              f"share {pause / first_copy:.3f}")
+        print(
+            f"\n{direction}, busy {busy}: first copy {first_copy:.1f} s, pause {pause:.2f} s, "
+            f"share {pause / first_copy:.3f}"
+        )
         return pause / first_copy, range(before + 1, int(send(source, "GET steps")[0]) + 1)
 
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(
-            Cluster(directory, settings={**STEADY, "cluster.partitions": 1})).start()
-        old, new = (RedisProcess(tmp_path, ['save ""', "enable-debug-command yes"],
-                                 program=redis_8_8()) for _ in range(2))
+            Cluster(directory, settings={**STEADY, "cluster.partitions": 1})
+        ).start()
+        old, new = (
+            RedisProcess(tmp_path, ['save ""', "enable-debug-command yes"], program=redis_8_8())
+            for _ in range(2)
+        )
         stack.callback(old.kill)
         stack.callback(new.kill)
         send(old.resp, ("EVAL", FILL_SHOP, 0, random.Random(1).randbytes(1 << 20).hex()))

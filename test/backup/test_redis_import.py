@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The verdict of an import from Redis is true: with keys on one side only, with TTLs of fields,
 while the writers still run, and from an RDB file."""
+
 import contextlib
 import json
 import os
@@ -32,19 +33,25 @@ def ours(shared):
 
 
 def start_import(cluster, *words, **options):
-    return subprocess.Popen([BINARY, "kv", "import", *words, "--node",
-                             f"127.0.0.1:{cluster.nodes[1].http}"], stdout=subprocess.PIPE,
-                            stderr=subprocess.PIPE, text=True, **options)
+    return subprocess.Popen(
+        [BINARY, "kv", "import", *words, "--node", f"127.0.0.1:{cluster.nodes[1].http}"],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        **options,
+    )
 
 
 @contextlib.contextmanager
 def following(cluster, port, *flags):
     """Yields a function that finishes the import, once its first copy is complete."""
     with start_import(cluster, f"redis://127.0.0.1:{port}", "--follow", *flags) as process:
+
         def finish():
             process.send_signal(signal.SIGINT)
             said = process.stdout.read() + process.stderr.read()
             return process.wait(), said
+
         try:
             assert any("Stop the writers" in line for line in process.stderr)
             yield finish
@@ -82,8 +89,9 @@ def test_a_database_is_not_imported_into_itself(ours):
 def test_mirroring_one_database_does_not_delete_function_libraries(ours, tmp_path):
     send(ours.nodes[1].resp, ("FUNCTION", "LOAD", LIBRARY))
     with real_redis(tmp_path) as old:
-        done = run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--keyspace", "db3",
-                   "--mirror")
+        done = run(
+            ours, "kv", "import", f"redis://127.0.0.1:{old}", "--keyspace", "db3", "--mirror"
+        )
     assert done.returncode == 0 and send(ours.nodes[1].resp, "FUNCTION LIST") != [[]], done
 
 
@@ -101,16 +109,29 @@ def test_all_databases_move_into_one_keyspace(ours, tmp_path):
     with real_redis(tmp_path) as old:
         send(old, "SET a 0", "SELECT 15", "SET a 15")
         send(ours.nodes[1].resp, "SET unrelated 1")
-        done = run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--keyspace", "shop",
-                   "--mirror")
+        done = run(
+            ours, "kv", "import", f"redis://127.0.0.1:{old}", "--keyspace", "shop", "--mirror"
+        )
         assert done.returncode == 0, done
     assert send(ours.nodes[1].resp, "DBSIZE", "KV.USE shop", "GET a", "SELECT 15", "GET a") == [
-        1, b"OK", b"0", b"OK", b"15"]
+        1,
+        b"OK",
+        b"0",
+        b"OK",
+        b"15",
+    ]
 
 
 def test_mirroring_one_redis_cluster_shard_keeps_the_keys_of_other_shards(ours, tmp_path):
-    with real_redis(tmp_path, "--cluster-enabled", "yes", "--cluster-port", str(free_port()),
-                    "--cluster-require-full-coverage", "no") as old:
+    with real_redis(
+        tmp_path,
+        "--cluster-enabled",
+        "yes",
+        "--cluster-port",
+        str(free_port()),
+        "--cluster-require-full-coverage",
+        "no",
+    ) as old:
         send(old, "CLUSTER ADDSLOTSRANGE 0 8191")
         wait_until(lambda: b"cluster_state:ok" in send(old, "CLUSTER INFO")[0])
         send(old, "SET bar 1")
@@ -125,8 +146,14 @@ def test_the_ttls_of_hash_fields_are_copied_or_reported_as_unsupported(ours, tmp
     port = ours.nodes[1].resp
     server = RedisProcess(tmp_path, ['save ""'], program=valkey_9_1())
     try:
-        send(server.resp, "HSET small a 1 b 2", f"HPEXPIREAT small {FAR} FIELDS 1 b", "HSET no a 1",
-             ("HSET", "large", *range(6_000)), f"HPEXPIREAT large {FAR} FIELDS 2 0 5998")
+        send(
+            server.resp,
+            "HSET small a 1 b 2",
+            f"HPEXPIREAT small {FAR} FIELDS 1 b",
+            "HSET no a 1",
+            ("HSET", "large", *range(6_000)),
+            f"HPEXPIREAT large {FAR} FIELDS 2 0 5998",
+        )
         done = run(ours, "kv", "import", f"redis://127.0.0.1:{server.resp}")
     finally:
         server.kill()
@@ -135,16 +162,22 @@ def test_the_ttls_of_hash_fields_are_copied_or_reported_as_unsupported(ours, tmp
         assert done.stderr.count(b"its fields have TTLs") == 2, done
     else:
         assert done.returncode == 0, done
-        assert send(port, "HPEXPIRETIME small FIELDS 2 a b",
-                    "HPEXPIRETIME large FIELDS 3 0 2 5998") == [[-1, FAR], [FAR, -1, FAR]]
+        assert send(
+            port, "HPEXPIRETIME small FIELDS 2 a b", "HPEXPIRETIME large FIELDS 3 0 2 5998"
+        ) == [[-1, FAR], [FAR, -1, FAR]]
 
 
 def random_writes(number):
     chance = random.Random(number)
     key = chance.randrange(300)
-    return [("SELECT", chance.choice([0, 3, 4 + number // 100 % 5])), ("INCR", f"n{key}"),
-            ("DEL", f"many:{key}", f"n{chance.randrange(300)}"), ("RPUSH", "queue", number),
-            ("PEXPIREAT", f"n{key // 2}", FAR), ("SADD", f"s{key}", number)]
+    return [
+        ("SELECT", chance.choice([0, 3, 4 + number // 100 % 5])),
+        ("INCR", f"n{key}"),
+        ("DEL", f"many:{key}", f"n{chance.randrange(300)}"),
+        ("RPUSH", "queue", number),
+        ("PEXPIREAT", f"n{key // 2}", FAR),
+        ("SADD", f"s{key}", number),
+    ]
 
 
 def test_a_continuous_import_detects_swapdb_despite_config_resetstat(ours, tmp_path):
@@ -202,10 +235,14 @@ def test_a_continuous_import_fails_if_it_misses_changes(ours, tmp_path):
 
 def test_an_rdb_file_is_imported_through_an_installed_redis_server(ours, tmp_path):
     def attempt(path):
-        with start_import(ours, path, env={**os.environ, "PATH": str(tmp_path / "bin"),
-                                           "TMPDIR": str(tmp_path / "bin")}) as process:
+        with start_import(
+            ours,
+            path,
+            env={**os.environ, "PATH": str(tmp_path / "bin"), "TMPDIR": str(tmp_path / "bin")},
+        ) as process:
             said = "".join(process.communicate())
             return process.returncode, said
+
     (tmp_path / "bin").mkdir()
     with real_redis(tmp_path) as old:
         send(old, *every_kind(), "SAVE")

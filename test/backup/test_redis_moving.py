@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Keys of every type survive migration from and to a real Redis, backups and archives, and are
 visible over HTTP and on the command line. A Redis client reads them all for the comparison."""
+
 import json
 import random
 import subprocess
@@ -35,20 +36,26 @@ def ours(shared):
 
 # ---- from and to Redis ---------------------------------------------------------------------------
 
+
 def test_an_import_and_an_export_move_all_data_from_redis_and_back(ours, tmp_path):
     with real_redis(tmp_path) as old, real_redis(tmp_path) as new:
         send(old, *every_kind())
         imported = run(ours, "kv", "import", f"redis://127.0.0.1:{old}")
         assert b"both sides are the same" in imported.stdout, imported
         exported = run(ours, "kv", "export", "--format", "resp")
-        piped = subprocess.run(["redis-cli", "-p", str(new), "--pipe"], input=exported.stdout,
-                               capture_output=True, timeout=60, check=False)
+        piped = subprocess.run(
+            ["redis-cli", "-p", str(new), "--pipe"],
+            input=exported.stdout,
+            capture_output=True,
+            timeout=60,
+            check=False,
+        )
         assert b"errors: 0" in piped.stdout, (exported.stderr, piped)
         assert_same(everything(ours.nodes[2].resp), everything(old))
         assert_same(everything(new), everything(old))
         assert send(ours.nodes[3].resp, "FCALL answer 0") == [42]
         for port in (ours.nodes[1].resp, new):
-            (_, _, idle, _), = send(port, "XPENDING stream busy - + 1")[0]
+            ((_, _, idle, _),) = send(port, "XPENDING stream busy - + 1")[0]
             assert abs(idle - send(old, "XPENDING stream busy - + 1")[0][0][2]) < 60_000
 
 
@@ -62,13 +69,24 @@ def test_an_import_overwrites_only_on_request_and_reports_skipped_keys(ours, tmp
         assert done.returncode == 1 and b"the key b of db2 exists" in done.stderr, done
         assert send(port, "EXISTS a") == [0]
         large = b"x" * (3 << 20)
-        send(old, ("SET", "long", large * 3), ("SET", "k" * 5_000, 1), ("SET", "", 1),
-             ("RPUSH", "part", "fine", large, large * 4), ("RPUSH", "heavy", *[large] * 6))
+        send(
+            old,
+            ("SET", "long", large * 3),
+            ("SET", "k" * 5_000, 1),
+            ("SET", "", 1),
+            ("RPUSH", "part", "fine", large, large * 4),
+            ("RPUSH", "heavy", *[large] * 6),
+        )
         done = run(ours, "kv", "import", url, "--force", "--json", "--timeout", "60s")
         assert done.returncode == 1 and json.loads(done.stdout)["failed"] == 4, done
         assert all(name in done.stderr for name in (b"'long'", b"'part'", b"'kkk", b"''"))
         assert send(port, "LRANGE a 0 -1", "EXISTS part", "LLEN heavy", "SELECT 2", "GET b") == [
-            [b"1", b"2"], 0, 6, b"OK", b"theirs"]
+            [b"1", b"2"],
+            0,
+            6,
+            b"OK",
+            b"theirs",
+        ]
         assert run(ours, "kv", "get", "heavy").stdout == (large + b"\n") * 6
 
 
@@ -79,43 +97,71 @@ def test_an_import_fails_if_a_source_key_changes_while_it_is_copied(ours, tmp_pa
         def differs():
             done = run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--force")
             return done.returncode == 1 and b"'busy': its contents differ" in done.stderr
+
         wait_until(differs)
 
 
 def test_one_database_moves_into_a_keyspace_by_tls_and_with_a_password(ours, tmp_path):
     subprocess.run([BINARY, "certs", "node", "1", "--dir", tmp_path], check=True)
-    certificate, = tmp_path.glob("node*.pem")
-    authority, = set(tmp_path.glob("*.pem")) - {certificate}
+    (certificate,) = tmp_path.glob("node*.pem")
+    (authority,) = set(tmp_path.glob("*.pem")) - {certificate}
     secure = free_port()
     assert run(ours, "keyspace", "create", "moved").returncode == 0
-    with real_redis(tmp_path, "--tls-port", str(secure), "--tls-auth-clients", "no",
-                    "--tls-cert-file", certificate, "--databases", "32",
-                    "--tls-key-file", certificate.with_suffix(".key")) as old:
-        send(old, "ACL SETUSER ada on >p@ss/ ~* +@all", "SET a 1", "SELECT 20", "SADD s x",
-             "CONFIG SET requirepass secret")
+    with real_redis(
+        tmp_path,
+        "--tls-port",
+        str(secure),
+        "--tls-auth-clients",
+        "no",
+        "--tls-cert-file",
+        certificate,
+        "--databases",
+        "32",
+        "--tls-key-file",
+        certificate.with_suffix(".key"),
+    ) as old:
+        send(
+            old,
+            "ACL SETUSER ada on >p@ss/ ~* +@all",
+            "SET a 1",
+            "SELECT 20",
+            "SADD s x",
+            "CONFIG SET requirepass secret",
+        )
         url = f"rediss://ada:p%40ss%2F@127.0.0.1:{secure}"
         trusting = ["--redis-authority", str(authority)]
-        for words, error in (([url + "/20"], b"certificate verify failed"),
-                             ([url.replace("p%40", "q"), *trusting], b"WRONGPASS"),
-                             ([f"rediss://127.0.0.1:{secure}", *trusting], b"REDISCLI_AUTH"),
-                             ([url, *trusting], b"database 20 needs a keyspace"),
-                             ([url + "/x"], b"give redis://")):
+        for words, error in (
+            ([url + "/20"], b"certificate verify failed"),
+            ([url.replace("p%40", "q"), *trusting], b"WRONGPASS"),
+            ([f"rediss://127.0.0.1:{secure}", *trusting], b"REDISCLI_AUTH"),
+            ([url, *trusting], b"database 20 needs a keyspace"),
+            ([url + "/x"], b"give redis://"),
+        ):
             done = run(ours, "kv", "import", *words)
             assert done.returncode != 0 and error in done.stderr and b"%2F" not in done.stderr, done
         done = run(ours, "kv", "import", url + "/20", "--keyspace", "moved", *trusting)
         assert done.returncode == 0, done
     assert everything(ours.nodes[1].resp, first=("KV.USE", "moved")) == {
-        (0, b"s"): (b"set", {b"x"}, -1)}
+        (0, b"s"): (b"set", {b"x"}, -1)
+    }
 
 
 # ---- HTTP, the command line, Python --------------------------------------------------------------
 
+
 def test_each_collection_type_can_be_read_in_pages_over_http(ours):
     numbers = [str(n) for n in range(2_100)]
-    send(ours.nodes[1].resp, "SELECT 7", ("RPUSH", "list", *numbers), ("SADD", "set", *numbers),
-         ("HSET", "hash", *(word for n in numbers for word in (n, "v"))),
-         ("ZADD", "zset", *(word for n in numbers for word in (n, n))),
-         *(f"XADD stream 1-{n} f v" for n in numbers), "ZADD odd inf x", ("SADD", "raw", b"\xff"))
+    send(
+        ours.nodes[1].resp,
+        "SELECT 7",
+        ("RPUSH", "list", *numbers),
+        ("SADD", "set", *numbers),
+        ("HSET", "hash", *(word for n in numbers for word in (n, "v"))),
+        ("ZADD", "zset", *(word for n in numbers for word in (n, n))),
+        *(f"XADD stream 1-{n} f v" for n in numbers),
+        "ZADD odd inf x",
+        ("SADD", "raw", b"\xff"),
+    )
     lines = {"list": "{}", "set": "{}", "hash": "{}\tv", "zset": "{0}\t{0}", "stream": "1-{}\tf\tv"}
     with http_to(ours) as http:
         for kind, line in lines.items():
@@ -172,8 +218,12 @@ def test_a_json_export_reports_omitted_databases_and_preserves_expiry_times(ours
 def test_a_redis_database_is_listed_as_a_keyspace_once_it_has_keys(ours):
     def listed():
         with http_to(ours) as http:
-            return [each["name"] for each in http.get("/v1/keyspaces").json()["keyspaces"]
-                    if "database" in each]
+            return [
+                each["name"]
+                for each in http.get("/v1/keyspaces").json()["keyspaces"]
+                if "database" in each
+            ]
+
     assert run(ours, "kv", "put", "a", "1", "--keyspace", "db12").returncode == 0
     assert send(ours.nodes[1].resp, "EXISTS a", "SELECT 12", "GET a") == [0, b"OK", b"1"]
     wait_until(lambda: listed() == ["db12"])
@@ -185,7 +235,8 @@ def test_a_redis_database_is_listed_as_a_keyspace_once_it_has_keys(ours):
 
 
 def test_the_http_commands_endpoint_refuses_unsupported_or_unauthorized_commands(
-        directory, tmp_path):
+    directory, tmp_path
+):
     token = tmp_path / "root.token"
     token.write_text("r" * 48)
     token.chmod(0o600)
@@ -195,21 +246,37 @@ def test_the_http_commands_endpoint_refuses_unsupported_or_unauthorized_commands
         cluster.nodes[1].start()
         wait_until(cluster.nodes[1].ready)
         with http_to(cluster) as http:
-            made = http.post("/access/tokens", headers={"Authorization": "Bearer " + "r" * 48},
-                             json={"name": "app", "ttl": "1h", "grants": [grant]})
+            made = http.post(
+                "/access/tokens",
+                headers={"Authorization": "Bearer " + "r" * 48},
+                json={"name": "app", "ttl": "1h", "grants": [grant]},
+            )
             http.headers["Authorization"] = "Bearer " + made.json()["token"]
 
             def status(line):
                 body = b"".join(redis.Connection().pack_command(*line.split()))
                 return http.post("/v1/kv:commands?keyspace=db1", content=body).status_code
+
             assert status("RPUSH app/a 1") == 200
             assert http.get("/v1/kv/app/a?keyspace=db1").json()["count"] == 1
             assert http.get("/v1/kv/other?keyspace=db1").status_code == 403
-            for line in ("RPUSH other 1", "LRANGE other 0 1", "SCRIPT LOAD return",
-                         "CONFIG SET pops once", "XGROUP CREATE other g 0 MKSTREAM"):
+            for line in (
+                "RPUSH other 1",
+                "LRANGE other 0 1",
+                "SCRIPT LOAD return",
+                "CONFIG SET pops once",
+                "XGROUP CREATE other g 0 MKSTREAM",
+            ):
                 assert status(line) == 403, line
-            for line in ("EVAL return 0", "_set pops once", "FLUSHALL", "DEL app/a other", "RPUSH",
-                         "CONFIG SET", "SELECT 2"):
+            for line in (
+                "EVAL return 0",
+                "_set pops once",
+                "FLUSHALL",
+                "DEL app/a other",
+                "RPUSH",
+                "CONFIG SET",
+                "SELECT 2",
+            ):
                 assert status(line) == 400, line
             assert http.get("/v1/keyspaces/default/changes?after=0").status_code == 403
             listed = http.get("/v1/keyspaces?placement=true").json()["keyspaces"]
@@ -222,22 +289,33 @@ def test_the_http_commands_endpoint_refuses_unsupported_or_unauthorized_commands
 
 
 # This key fills several pages of a backup, and each step renames it.
-MOVING = [("RPUSH", "{w}moving0", *[b"%05d" % (n + more) * 1_000 for n in range(100)])
-          for more in range(0, 1_800, 100)]
+MOVING = [
+    ("RPUSH", "{w}moving0", *[b"%05d" % (n + more) * 1_000 for n in range(100)])
+    for more in range(0, 1_800, 100)
+]
 
 
 def busy_step(n):
     moving = f"{{w}}moving{n % 2}"
     chameleon = [("SET", "{w}any", n), ("SADD", "{w}any", n), ("HSET", "{w}any", n, n)][n % 3]
-    return [("SET", "{w}step", n), ("RENAME", f"{{w}}moving{1 - n % 2}", moving),
-            ("LSET", moving, n * 997 % 1_800, n), ("LMOVE", moving, moving, "LEFT", "RIGHT"),
-            ("SADD", "{w}set", n), ("SREM", "{w}set", n // 2), ("HSET", "{w}hash", n % 200, n),
-            ("ZINCRBY", "{w}zset", 0.1, n % 50), ("PEXPIREAT", "{w}zset", FAR + n),
-            ("XADD", "{w}stream", "MAXLEN", 20, f"{n}-1", "n", n),
-            *([("XGROUP", "CREATE", "{w}stream", "g", 0)] if n == 1 else []),
-            ("XREADGROUP", "GROUP", "g", n % 3, "STREAMS", "{w}stream", ">"),
-            ("XACK", "{w}stream", "g", f"{n // 2}-1"), ("DEL", "{w}any"), chameleon,
-            ("PUBLISH", "{w}news", n)]
+    return [
+        ("SET", "{w}step", n),
+        ("RENAME", f"{{w}}moving{1 - n % 2}", moving),
+        ("LSET", moving, n * 997 % 1_800, n),
+        ("LMOVE", moving, moving, "LEFT", "RIGHT"),
+        ("SADD", "{w}set", n),
+        ("SREM", "{w}set", n // 2),
+        ("HSET", "{w}hash", n % 200, n),
+        ("ZINCRBY", "{w}zset", 0.1, n % 50),
+        ("PEXPIREAT", "{w}zset", FAR + n),
+        ("XADD", "{w}stream", "MAXLEN", 20, f"{n}-1", "n", n),
+        *([("XGROUP", "CREATE", "{w}stream", "g", 0)] if n == 1 else []),
+        ("XREADGROUP", "GROUP", "g", n % 3, "STREAMS", "{w}stream", ">"),
+        ("XACK", "{w}stream", "g", f"{n // 2}-1"),
+        ("DEL", "{w}any"),
+        chameleon,
+        ("PUBLISH", "{w}news", n),
+    ]
 
 
 def test_data_backed_up_under_load_matches_redis_after_the_same_commands(directory, tmp_path):
@@ -266,8 +344,9 @@ def test_data_backed_up_under_load_matches_redis_after_the_same_commands(directo
         send(judge, *MOVING, *every_kind())
         done = 0
         for groups, words in ((2, [str(file)]), (GROUPS, [str(archive), "--at", at])):
-            with Cluster(f"{directory}/{groups}", count=1,
-                         settings={"cluster.partitions": groups}) as target:
+            with Cluster(
+                f"{directory}/{groups}", count=1, settings={"cluster.partitions": groups}
+            ) as target:
                 said = run(target.start(), "restore", *words)
                 assert said.returncode == 0, said
                 step = int(send(target.nodes[1].resp, "GET {w}step")[0])
@@ -281,16 +360,34 @@ def test_data_backed_up_under_load_matches_redis_after_the_same_commands(directo
 def test_a_restore_keeps_scripts_settings_and_times_of_delivery(directory, tmp_path, shape):
     archive = tmp_path / "archive"
     settings = ["CONFIG GET notify-keyspace-events", "CONFIG GET maxmemory-policy"]
-    with Cluster(f"{directory}/source", count=1) as source, \
-            Cluster(f"{directory}/target", count=1, settings=shape) as target:
+    with (
+        Cluster(f"{directory}/source", count=1) as source,
+        Cluster(f"{directory}/target", count=1, settings=shape) as target,
+    ):
         port, other = source.start().nodes[1].resp, target.start().nodes[1].resp
-        sha, *_ = send(port, ("SCRIPT", "LOAD", "return 7"), "CONFIG SET notify-keyspace-events Ex",
-                       "XADD s 1-1 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >")
+        sha, *_ = send(
+            port,
+            ("SCRIPT", "LOAD", "return 7"),
+            "CONFIG SET notify-keyspace-events Ex",
+            "XADD s 1-1 a b",
+            "XGROUP CREATE s g 0",
+            "XREADGROUP GROUP g c STREAMS s >",
+        )
         catch_up(source, archive)
         assert run(source, "keyspace", "create", "jobs", "--partitions", "2").returncode == 0
-        send(port, "CONFIG SET maxmemory-policy allkeys-lru", "SELECT 9", "SADD a:1 x",
-             "SADD a:2 x", "SADD b x", "SELECT 0", "KV.USE jobs", "RPUSH q 1", "ZADD z 1 m",
-             ("FUNCTION", "LOAD", LIBRARY))
+        send(
+            port,
+            "CONFIG SET maxmemory-policy allkeys-lru",
+            "SELECT 9",
+            "SADD a:1 x",
+            "SADD a:2 x",
+            "SADD b x",
+            "SELECT 0",
+            "KV.USE jobs",
+            "RPUSH q 1",
+            "ZADD z 1 m",
+            ("FUNCTION", "LOAD", LIBRARY),
+        )
         catch_up(source, archive)
         said = run(target, "restore", str(archive))
         assert said.returncode == 0 and b"ok, 6 stored" in said.stdout, said
@@ -305,6 +402,7 @@ def test_a_restore_keeps_scripts_settings_and_times_of_delivery(directory, tmp_p
 
 
 # ---- randomly generated states -------------------------------------------------------------------
+
 
 def lasting(port):
     """Removes all TTLs, so that no key expires between two reads."""
@@ -321,15 +419,22 @@ def test_the_state_after_random_commands_is_restored_exactly(ours, directory, tm
         other = target.start().nodes[1].resp
         for number in range(rounds(60)):
             # This stream has a pending entry above its last id.
-            send(port, "FLUSHALL", "XADD odd 5-1 f v", "XGROUP CREATE odd g 0",
-                 "XREADGROUP GROUP g c STREAMS odd >", "XTRIM odd MAXLEN 0", "XSETID odd 1-0",
-                 "XADD odd 2-0 f v")
+            send(
+                port,
+                "FLUSHALL",
+                "XADD odd 5-1 f v",
+                "XGROUP CREATE odd g 0",
+                "XREADGROUP GROUP g c STREAMS odd >",
+                "XTRIM odd MAXLEN 0",
+                "XSETID odd 1-0",
+                "XADD odd 2-0 f v",
+            )
             chance = random.Random(seed + number)
             run_all(port, random_commands(chance, 500) + random_commands(chance, 300, *streams))
             expected = everything(lasting(port))
             send(other, "FLUSHALL")
             # With --no-queues, the keys are copied by commands instead of being installed.
-            flags = ["--no-queues"][number % 2:]
+            flags = ["--no-queues"][number % 2 :]
             backup = str(tmp_path / f"{number}.qb")
             assert run(ours, "backup", backup).returncode == 0
             said = run(target, "restore", backup, "--force", *flags)
@@ -342,8 +447,12 @@ def test_a_transaction_at_a_quota_is_done_whole_or_not_at_all(directory):
     with Cluster(directory, count=1, settings=ONE_GROUP) as cluster:
         port = cluster.start().nodes[1].resp
         run_all(port, random_commands(chance, 100))
-        assert run(cluster, "keyspace", "configure", "default", "--keys-max", "5", "--bytes-max",
-                   "500").returncode == 0
+        assert (
+            run(
+                cluster, "keyspace", "configure", "default", "--keys-max", "5", "--bytes-max", "500"
+            ).returncode
+            == 0
+        )
         before, refused = everything(lasting(port)), 0
         for _ in range(50):
             commands = [[b"MULTI"], *random_commands(chance, 4), [b"EXEC"]]
@@ -360,8 +469,13 @@ def test_a_transaction_at_a_quota_is_done_whole_or_not_at_all(directory):
 def test_a_transaction_with_an_oversized_reply_fails_and_deletes_nothing(ours):
     port = ours.nodes[1].resp
     send(port, *[("RPUSH", "buffer", "x" * (1 << 20))] * 16)
-    replies = run_all(port, [line.encode().split() for line in (
-        "MULTI", "LRANGE buffer 0 -1", "DEL buffer", "EXEC", "LLEN buffer")])
+    replies = run_all(
+        port,
+        [
+            line.encode().split()
+            for line in ("MULTI", "LRANGE buffer 0 -1", "DEL buffer", "EXEC", "LLEN buffer")
+        ],
+    )
     assert replies[-2].startswith(b"-TOOLARGE") and replies[-1] == b":16\r\n", replies
 
 
@@ -373,8 +487,18 @@ def test_a_restore_into_a_live_cluster_never_shows_a_part_of_a_key(ours, tmp_pat
     def interrupted_restore(meanwhile, *flags):
         """Calls `meanwhile` with the process, while the list is being built."""
         before = send(port, "DBSIZE")
-        with subprocess.Popen([BINARY, "restore", backup, "--prefix", "whole", *flags, "--node",
-                               f"127.0.0.1:{ours.nodes[1].http}"]) as process:
+        with subprocess.Popen(
+            [
+                BINARY,
+                "restore",
+                backup,
+                "--prefix",
+                "whole",
+                *flags,
+                "--node",
+                f"127.0.0.1:{ours.nodes[1].http}",
+            ]
+        ) as process:
             while send(port, "DBSIZE") == before and process.poll() is None:
                 pass
             meanwhile(process)
@@ -396,8 +520,9 @@ def test_a_restore_continues_after_a_refused_key(ours, directory, tmp_path):
     assert run(ours, "backup", str(tmp_path / "all.qb")).returncode == 0
     with Cluster(directory, count=1, settings=ONE_GROUP) as target:
         port = target.start().nodes[1].resp
-        assert run(target, "keyspace", "configure", "default", "--bytes-max",
-                   "1000").returncode == 0
+        assert (
+            run(target, "keyspace", "configure", "default", "--bytes-max", "1000").returncode == 0
+        )
         said = run(target, "restore", str(tmp_path / "all.qb"), "--force")
         assert said.returncode == 1 and b"1 key could not be restored" in said.stderr, said
         assert b"first failure: large" in said.stderr, said

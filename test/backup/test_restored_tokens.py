@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tokens, fences and receipts after a restore, whose cluster has lower terms than the source."""
+
 from backing_store import server  # noqa: F401  (fixtures)
 from backups import SHAPES, call, http_to, run
 from cluster import Cluster
@@ -27,27 +28,42 @@ def take_tokens(http, name):
     permit = call(http, f"POST /v1/locks/{name}-pool/acquire", owner="ada", permits=1, limit=2)
     worker = call(http, f"PUT /v1/workers/{name}", lease="5m", labels=[name])
     call(http, f"POST /v1/runs/{name}/tasks", last=True, tasks=[{"name": "t", "labels": [name]}])
-    task, = call(http, f"POST /v1/workers/{name}/take", number=1, wait="20s", **worker)["tasks"]
-    call(http, "POST /v1/attempts/report",
-         results=[{"attempt": task["attempt"], "verdict": "passed"}])
+    (task,) = call(http, f"POST /v1/workers/{name}/take", number=1, wait="20s", **worker)["tasks"]
+    call(
+        http,
+        "POST /v1/attempts/report",
+        results=[{"attempt": task["attempt"], "verdict": "passed"}],
+    )
     call(http, f"POST /v1/jobs/{name}/submit", script="SELECT 1")
-    job, = call(http, f"POST /v1/stream-workers/{name}/take", slots=1, lease="5m")["jobs"]
-    call(http, f"POST /v1/stream-workers/{name}/complete", job=name, token=job["token"], number=1,
-         state="state")
-    return {"lock": lock["token"], "permit": permit["token"], "worker": worker["instance"],
-            "attempt": int(task["attempt"].split("-")[2]), "job": job["token"]}
+    (job,) = call(http, f"POST /v1/stream-workers/{name}/take", slots=1, lease="5m")["jobs"]
+    call(
+        http,
+        f"POST /v1/stream-workers/{name}/complete",
+        job=name,
+        token=job["token"],
+        number=1,
+        state="state",
+    )
+    return {
+        "lock": lock["token"],
+        "permit": permit["token"],
+        "worker": worker["instance"],
+        "attempt": int(task["attempt"].split("-")[2]),
+        "job": job["token"],
+    }
 
 
 def take_receipt(http):
     call(http, "POST /v1/queues/orders/produce", messages=[{"body": "order"}])
-    message, = call(http, "POST /v1/queues/orders/consume", lease="5m", wait="20s")["messages"]
+    (message,) = call(http, "POST /v1/queues/orders/consume", lease="5m", wait="20s")["messages"]
     call(http, "POST /v1/queues/orders/ack", receipts=[message["receipt"]])
     return message["receipt"]
 
 
 @SHAPES
-def test_every_service_takes_writes_after_a_restore_from_higher_terms(directory, tmp_path, shape,
-                                                                      server):
+def test_every_service_takes_writes_after_a_restore_from_higher_terms(
+    directory, tmp_path, shape, server
+):
     """The second restore is from a restored cluster. Each source continues after its backup."""
     tokens, receipts = [], []
 
@@ -64,8 +80,12 @@ def test_every_service_takes_writes_after_a_restore_from_higher_terms(directory,
                 if number == 0:
                     call(http, "PUT /v1/caches/plain", backing="none")
                     call(http, "PUT /v1/caches/later", write_back="10ms")
-                    call(http, "PUT /v1/caches/outside", backing="redis",
-                         redis=f"redis://127.0.0.1:{server.port}")
+                    call(
+                        http,
+                        "PUT /v1/caches/outside",
+                        backing="redis",
+                        redis=f"redis://127.0.0.1:{server.port}",
+                    )
                 else:
                     assert run(cluster, "restore", tmp_path / f"{number - 1}.qb").returncode == 0
                     write(cluster)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A command is skipped only if no acknowledged write is lost. Otherwise a backup can end before it.
 test/cluster/test_long_commands.py tests the other procedures for a halted group."""
+
 import pathlib
 import re
 import resource
@@ -13,15 +14,23 @@ import redis
 
 from backups import catch_up, run
 from cluster import Cluster
-from crashes import (ONE_PARTITION, client_of, record_crashes, restart, sent, skip_file,
-                     wait_for_line)
+from crashes import (
+    ONE_PARTITION,
+    client_of,
+    record_crashes,
+    restart,
+    sent,
+    skip_file,
+    wait_for_line,
+)
 from node_metrics import metrics_of
 from waiting import wait_until
 
 # A start reads a whole log segment into memory, which must fit below the limit of limit_memory().
 SETTINGS = {**ONE_PARTITION, "storage.segment_bytes": "1MiB"}
-TOO_LARGE = b"".join([b"MULTI\r\n", *(b"SETRANGE k%d 8000000 x\r\n" % n for n in range(6)),
-                      b"EXEC\r\n"])
+TOO_LARGE = b"".join(
+    [b"MULTI\r\n", *(b"SETRANGE k%d 8000000 x\r\n" % n for n in range(6)), b"EXEC\r\n"]
+)
 
 
 @pytest.fixture
@@ -44,12 +53,14 @@ def limit_memory(node):
 
 def supervise_until_halted(cluster, nodes):
     """Restarts crashed nodes until all have halted the group. Returns the command's number."""
+
     def look():
         for node in nodes:
             if not node.running:
                 assert node.process.wait() == -signal.SIGABRT
                 node.start()
         return "" if all(" halted " in node.log_text() for node in nodes) else "a replica runs"
+
     cluster.wait(look, 120)
     return re.search(r"crashed 2 times while it applied command (\S+)", nodes[0].log_text())[1]
 
@@ -131,8 +142,10 @@ def test_a_rebuilt_replica_does_not_apply_a_skipped_command_that_is_still_in_the
 
 
 @pytest.mark.unsanitized
-@pytest.mark.parametrize("fate", [
-    pytest.param("stopped", marks=pytest.mark.soak), "killed", "wiped", "restored from a copy"])
+@pytest.mark.parametrize(
+    "fate",
+    [pytest.param("stopped", marks=pytest.mark.soak), "killed", "wiped", "restored from a copy"],
+)
 def test_a_majority_cannot_skip_a_command_that_one_node_has_acknowledged(three, tmp_path, fate):
     three.wait_settled()
     leader, followers = three.leader(), three.followers()
@@ -178,8 +191,14 @@ def test_a_node_refuses_to_start_with_a_mistyped_skip_file(directory, keep):
         right = skip_file(node, "1-57-0").name
         guide = (pathlib.Path(__file__).parents[2] / "docs/operations/failures.md").read_text()
         example = re.search(r"touch DATA/(skip[\w.-]+)", guide)[1]
-        for name in ("skip-1-57-0", right.replace("57", "75", 1), right[:-1], example,
-                     "skipped-1-57-0", right.replace("skip", "skipped")):
+        for name in (
+            "skip-1-57-0",
+            right.replace("57", "75", 1),
+            right[:-1],
+            example,
+            "skipped-1-57-0",
+            right.replace("skip", "skipped"),
+        ):
             (node.data / name).touch()
             node.start()
             assert node.process.wait(60) != 0
@@ -215,17 +234,23 @@ def test_a_backup_can_save_the_state_before_an_unskippable_crashing_command(dire
         record_crashes(node, f"1-{entry}-2")
         node.start()
         wait_for_line(cluster, node, "crashed 3 times")
-        for wrong, error in ((f"1-{entry}-3", b"is not halted"), ("1-2", b"such as 1-57-0"),
-                             (f"1-{entry}-1", b"halted at the later command"),
-                             (f"1-{entry + 1}-0", b"is not halted"), ("99-1-0", b"no group 99")):
+        for wrong, error in (
+            (f"1-{entry}-3", b"is not halted"),
+            ("1-2", b"such as 1-57-0"),
+            (f"1-{entry}-1", b"halted at the later command"),
+            (f"1-{entry + 1}-0", b"is not halted"),
+            ("99-1-0", b"no group 99"),
+        ):
             refused = backup(wrong)
             assert refused.returncode != 0 and error in refused.stderr, refused
         done = backup(f"1-{entry}-2")
         assert done.returncode == 0 and b"even if they were acknowledged" in done.stderr, done
         assert restored_keys(directory, f"{directory}/rescue.qb") == {b"counter": b"2"}
         # A node that was restarted during a backup does not know the backup's id.
-        page = node.client(30).get(f"/cluster/backup/log?backup=1&group=1&after={entry - 1}"
-                                   f"&through={entry}&before=1-{entry}-2")
+        page = node.client(30).get(
+            f"/cluster/backup/log?backup=1&group=1&after={entry - 1}"
+            f"&through={entry}&before=1-{entry}-2"
+        )
         assert page.body.count(b"counter") == 2
         keep(cluster)
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A flush or drop can be found and undone without the loss of later writes. A restored cluster
 says that it has no archive."""
+
 import concurrent.futures
 import itertools
 import json
@@ -37,13 +38,15 @@ def say(cluster, *words):
 
 
 def database(cluster, number=0):
-    return redis.Redis(port=cluster.nodes[1].resp, db=number, decode_responses=True,
-                       socket_timeout=60)
+    return redis.Redis(
+        port=cluster.nodes[1].resp, db=number, decode_responses=True, socket_timeout=60
+    )
 
 
 def event_of(cluster, action):
-    return wait_until(lambda: re.search(rf"sent {re.escape(action)}\b.*",
-                                        say(cluster, "cluster", "events")))[0]
+    return wait_until(
+        lambda: re.search(rf"sent {re.escape(action)}\b.*", say(cluster, "cluster", "events"))
+    )[0]
 
 
 def undo_command(cluster, action, archive):
@@ -84,7 +87,8 @@ def test_missing_undoes_a_flush_and_keeps_later_writes(single, tmp_path):
     assert guessed.returncode != 0 and b"--keyspace: default, billing" in guessed.stderr
     restore = undo_command(single, "flushall in default", tmp_path)
     assert say(single, *restore, "--dry-run").startswith(
-        "keep default jobs\nwrite 1 key to db1\nwrite 2 keys to default\ndry run")
+        "keep default jobs\nwrite 1 key to db1\nwrite 2 keys to default\ndry run"
+    )
     assert (first.keys(), second.keys()) == (["jobs"], [])
 
     summary = json.loads(say(single, *restore, "--json"))
@@ -122,6 +126,7 @@ def write_around(port, deletion):
                     return
                 client.set(key, "new")
                 acknowledged.append(key)
+
     with concurrent.futures.ThreadPoolExecutor() as pool:
         writers = [pool.submit(write, number) for number in range(4)]
         try:
@@ -154,8 +159,20 @@ def test_the_undo_keeps_the_writes_that_were_acknowledged_meanwhile(single, tmp_
 def test_the_undo_of_flushdb_restores_only_that_database(single, tmp_path):
     port = single.nodes[1].resp
     catch_up(single, tmp_path)
-    send(port, "SET zero 1", "SELECT 1", "SET one 1", "SELECT 2", "SET two 1", "FLUSHDB",
-         "SELECT 0", "SET late 1", "FLUSHDB", "SELECT 1", "DEL one")
+    send(
+        port,
+        "SET zero 1",
+        "SELECT 1",
+        "SET one 1",
+        "SELECT 2",
+        "SET two 1",
+        "FLUSHDB",
+        "SELECT 0",
+        "SET late 1",
+        "FLUSHDB",
+        "SELECT 1",
+        "DEL one",
+    )
     say(single, *undo_command(single, "flushdb in default", tmp_path))
     assert set(everything(port)) == {(0, b"zero"), (0, b"late")}
 
@@ -175,8 +192,16 @@ def test_the_undo_says_what_it_cannot_bring_back(single, tmp_path):
         assert b"1 stored" in done.stdout and warning in done.stderr, done
     done = run(single, "restore", str(tmp_path), "--missing", "--keyspace", "pages")
     assert done.returncode == 1 and b"volatile" in done.stderr, done
-    done = run(single, "restore", str(tmp_path), "--missing", "--keyspace", "shop", "--at",
-               early.replace("flushall", "drop"))
+    done = run(
+        single,
+        "restore",
+        str(tmp_path),
+        "--missing",
+        "--keyspace",
+        "shop",
+        "--at",
+        early.replace("flushall", "drop"),
+    )
     assert done.returncode == 1 and b"no complete drop of shop" in done.stderr, done
 
 
@@ -184,9 +209,16 @@ def drop_a_furnished_keyspace(cluster, path):
     """Returns the keyspace's state from before, and the command that restores it."""
     say(cluster, "keyspace", "create", "shop", "--keys-max", 5_000)
     say(cluster, "kv", "create-index", "mails", "mail", "--unique", "--keyspace", "shop")
-    send(cluster.nodes[1].resp, SHOP, ("FUNCTION", "LOAD", LIBRARY), 'SET user {"mail":"a"}',
-         "CONFIG SET maxmemory-policy volatile-lru notify-keyspace-events Ex",
-         *[f"HSET h{n} f {n}" for n in range(30)], "SELECT 3", "RPUSH list a")
+    send(
+        cluster.nodes[1].resp,
+        SHOP,
+        ("FUNCTION", "LOAD", LIBRARY),
+        'SET user {"mail":"a"}',
+        "CONFIG SET maxmemory-policy volatile-lru notify-keyspace-events Ex",
+        *[f"HSET h{n} f {n}" for n in range(30)],
+        "SELECT 3",
+        "RPUSH list a",
+    )
     before = state_of_shop(cluster)
     say(cluster, "backup", path)
     say(cluster, "keyspace", "delete", "shop")
@@ -195,12 +227,14 @@ def drop_a_furnished_keyspace(cluster, path):
 
 def state_of_shop(cluster):
     node = cluster.nodes[1]
-    return {"keys": [everything(node.resp, first=first)
-                     for first in (SHOP, ("KV.USE", "shop:db3"))],
-            "quota": node.client(60).get("/v1/keyspaces/shop").json()["keys_max"],
-            "indexes": say(cluster, "kv", "indexes", "--keyspace", "shop"),
-            "settings": send(node.resp, SHOP, "CONFIG GET maxmemory-policy",
-                             "CONFIG GET notify-keyspace-events")}
+    return {
+        "keys": [everything(node.resp, first=first) for first in (SHOP, ("KV.USE", "shop:db3"))],
+        "quota": node.client(60).get("/v1/keyspaces/shop").json()["keys_max"],
+        "indexes": say(cluster, "kv", "indexes", "--keyspace", "shop"),
+        "settings": send(
+            node.resp, SHOP, "CONFIG GET maxmemory-policy", "CONFIG GET notify-keyspace-events"
+        ),
+    }
 
 
 @pytest.mark.parametrize("count", [4, pytest.param(None, marks=pytest.mark.soak)])
@@ -208,8 +242,11 @@ def test_an_interrupted_restore_that_is_repeated_ends_in_the_same_state(single, 
     before, restore = drop_a_furnished_keyspace(single, tmp_path / "shop.qb")
     code, requests = run_until(single.nodes[1], restore)
     assert code == 0 and state_of_shop(single) == before
-    writes = [n for n, request in enumerate(requests)
-              if not request.startswith(b"GET") and b"kv:scan" not in request]
+    writes = [
+        n
+        for n, request in enumerate(requests)
+        if not request.startswith(b"GET") and b"kv:scan" not in request
+    ]
     with_temporary_keys = next(n for n in writes if b"HSET" in requests[n])
     for last in [with_temporary_keys, *random.Random(1).sample(writes, count or len(writes))]:
         say(single, "keyspace", "delete", "shop")
@@ -225,8 +262,12 @@ def test_a_repeated_restore_keeps_the_settings_that_were_made_since(single, tmp_
     say(single, "keyspace", "configure", "shop", "--keys-max", 77)
     say(single, "kv", "create-index", "mails", "address", "--keyspace", "shop")
     library = LIBRARY + "\n-- newer"
-    send(single.nodes[1].resp, SHOP, "CONFIG SET maxmemory-policy noeviction",
-         ("FUNCTION", "LOAD", library))
+    send(
+        single.nodes[1].resp,
+        SHOP,
+        "CONFIG SET maxmemory-policy noeviction",
+        ("FUNCTION", "LOAD", library),
+    )
     warnings = "\n".join(json.loads(say(single, *restore, "--json"))["warnings"])
     for kept in "quota", "index mails", "maxmemory-policy", "library shop":
         assert f"shop keeps its current {kept}," in warnings
@@ -256,9 +297,11 @@ def test_a_keyspace_that_was_created_again_gets_its_settings_or_a_warning(single
     def warnings_with(**chosen):
         say(single, "keyspace", "delete", "shop")
         assert http.post("/v1/keyspaces", {"name": "shop", **chosen}).ok
-        said = say(single, "restore", tmp_path / "shop.qb", "--missing", "--keyspace", "shop",
-                   "--json")
+        said = say(
+            single, "restore", tmp_path / "shop.qb", "--missing", "--keyspace", "shop", "--json"
+        )
         return "\n".join(json.loads(said).get("warnings", []))
+
     assert warnings_with() == ""
     assert http.get("/v1/keyspaces/shop").json().items() >= settings.items()
     warnings = warnings_with(compress_above=77, partitions=2)
@@ -267,15 +310,20 @@ def test_a_keyspace_that_was_created_again_gets_its_settings_or_a_warning(single
     assert "shop is volatile now" in warnings_with(volatile=True)
 
 
-@pytest.mark.skipif("QUORATE_OLD_BINARY" not in os.environ,
-                    reason="unsupported here: QUORATE_OLD_BINARY is not set")
+@pytest.mark.skipif(
+    "QUORATE_OLD_BINARY" not in os.environ, reason="unsupported here: QUORATE_OLD_BINARY is not set"
+)
 def test_a_restore_can_be_repeated_with_a_node_of_the_previous_release(directory, tmp_path):
     with Cluster(f"{directory}/old", count=1, settings=SETTINGS) as old:
         old.nodes[1].binary = os.environ["QUORATE_OLD_BINARY"]
         http = old.start().nodes[1].client(60)
         assert http.post("/v1/keyspaces", {"name": "shop", "partitions": 2}).ok
-        send(old.nodes[1].resp, SHOP, "CONFIG SET maxmemory-policy volatile-lru",
-             *[f"SET {n} 1" for n in range(20)])
+        send(
+            old.nodes[1].resp,
+            SHOP,
+            "CONFIG SET maxmemory-policy volatile-lru",
+            *[f"SET {n} 1" for n in range(20)],
+        )
         say(old, "backup", tmp_path / "shop.qb")
         assert http.call("DELETE", "/v1/keyspaces/shop").ok
         restore = ["restore", tmp_path / "shop.qb", "--missing", "--keyspace", "shop"]
@@ -332,14 +380,22 @@ def test_deletions_are_logged_and_recommend_only_a_restore_that_helps(single, tm
     say(single, "keyspace", "create", "pages", "--volatile")
     send(single.nodes[1].resp, "KV.USE pages", "FLUSHALL")
     say(single, "kv", "delete-range", "a", "--keyspace", "db4")
-    for action in "flushdb in db2", "queue.purge mails", "DELETE /v1/queues/mails", \
-            "flushall in pages":
+    for action in (
+        "flushdb in db2",
+        "queue.purge mails",
+        "DELETE /v1/queues/mails",
+        "flushall in pages",
+    ):
         assert "restore" not in event_of(single, action)
         wait_until(lambda action=action: f"sent {action}" in single.nodes[1].log_text())
-    for action, name in (("flushall in default", "default"), ("flushdb in default", "default"),
-                         ("POST /v1/kv:delete_range", "db4")):
-        command = re.search(rf"quorate restore DIR --missing --keyspace {name} --at \S+Z",
-                            event_of(single, action))[0]
+    for action, name in (
+        ("flushall in default", "default"),
+        ("flushdb in default", "default"),
+        ("POST /v1/kv:delete_range", "db4"),
+    ):
+        command = re.search(
+            rf"quorate restore DIR --missing --keyspace {name} --at \S+Z", event_of(single, action)
+        )[0]
         wait_until(lambda command=command: command in single.nodes[1].log_text())
 
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The coherent cache: every node returns the newest value, whichever node wrote it, and even if
 other nodes fail."""
+
 import subprocess
 import threading
 import time
@@ -33,8 +34,12 @@ STATES = ("modified", "exclusive", "shared", "invalid")
 
 
 def quorate_cache(cluster, *words):
-    return subprocess.run([BINARY, "cache", *words, "--node", ",".join(nodes_of(cluster))],
-                          capture_output=True, text=True, timeout=60)
+    return subprocess.run(
+        [BINARY, "cache", *words, "--node", ",".join(nodes_of(cluster))],
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
 
 
 def test_every_node_returns_the_newest_value(shared):
@@ -84,16 +89,22 @@ def test_a_stock_redis_client_can_use_the_cache_commands(shared):
                 client.execute_command("CACHE.GET", "nope", "r")
             assert client.execute_command("CACHE.CAS", "default", "r", "2") == 0
             value, version = client.execute_command("CACHE.GET", "default", "r", "VERSION")
-            assert (value, client.execute_command("CACHE.CAS", "default", "r", "2", "VERSION",
-                                                  version)) == (b"1", 1)
+            assert (
+                value,
+                client.execute_command("CACHE.CAS", "default", "r", "2", "VERSION", version),
+            ) == (b"1", 1)
             _, version = client.execute_command("CACHE.GET", "default", "r", "VERSION")
-            both = client.execute_command("CACHE.CASMANY", "default", "r", "3", version,
-                                          "none", "1", 9)
+            both = client.execute_command(
+                "CACHE.CASMANY", "default", "r", "3", version, "none", "1", 9
+            )
             assert [each[b"swapped"] for each in both] == [1, 0]
             assert client.execute_command("CACHE.PUT", "default", "r", "", "TTL", 60_000) == b"OK"
             assert client.execute_command("CACHE.PUTMANY", "default", "a", "1", "b", "2") == 2
             assert client.execute_command("CACHE.GETMANY", "default", "b", "none", "a") == [
-                b"2", None, b"1"]
+                b"2",
+                None,
+                b"1",
+            ]
             assert client.execute_command("CACHE.DELETE", "default", "a", "b", "r", "none") == 3
 
 
@@ -126,7 +137,10 @@ def test_the_python_client_supports_every_cache_operation(shared):
         item = cache.get_item("ä")
         assert item.value == b"x" and item.version > version
         assert cache.cas_many({"ä": ("y", item.version), "new": ("1", 0), "none": ("1", 7)}) == [
-            True, True, False]
+            True,
+            True,
+            False,
+        ]
         assert cache.get_many(["ä", "new", "none"]) == {"ä".encode(): b"y", b"new": b"1"}
         assert cache.put_many({"p/1": "1", "p/2": "2", "q/1": "3"}) == 3
         assert cache.get_many(["p/2", "none", "q/1"]) == {b"p/2": b"2", b"q/1": b"3"}
@@ -175,18 +189,23 @@ def test_only_one_client_in_the_cluster_loads_a_missing_key(shared):
 def test_the_command_line_waits_for_the_client_that_loads_a_key(shared):
     first = quorate_cache(shared, "load", "default", "by-command", "--lease", "30s")
     assert first.returncode == 1, first
-    with subprocess.Popen([BINARY, "cache", "load", "default", "by-command", "--node",
-                           nodes_of(shared)[1]], stdout=subprocess.PIPE, text=True) as second:
+    with subprocess.Popen(
+        [BINARY, "cache", "load", "default", "by-command", "--node", nodes_of(shared)[1]],
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as second:
         wait_for_blocked_clients(shared.nodes.values(), 1)
         assert second.poll() is None
-        stored = quorate_cache(shared, "store", "default", "by-command", "x", "--load",
-                               first.stdout.strip())
+        stored = quorate_cache(
+            shared, "store", "default", "by-command", "x", "--load", first.stdout.strip()
+        )
         assert stored.returncode == 0, stored
         assert second.communicate(timeout=30) == ("x", None) and second.returncode == 0
 
 
 def test_a_value_loaded_before_a_delete_is_not_stored(shared):
     with cache_of(shared) as cache:
+
         def load():
             answers.append(len(answers))
             if len(answers) == 1:
@@ -256,10 +275,13 @@ class Watched:
     def __init__(self, cluster):
         self.stop = threading.Event()
         self.acknowledged, self.stale, self.reads = [0] * 4, [], 0
-        self.threads = [threading.Thread(target=self.write, args=(cache_of(cluster), key))
-                        for key in range(len(self.acknowledged))]
-        self.threads += [threading.Thread(target=self.read, args=(node,))
-                         for node in nodes_of(cluster)]
+        self.threads = [
+            threading.Thread(target=self.write, args=(cache_of(cluster), key))
+            for key in range(len(self.acknowledged))
+        ]
+        self.threads += [
+            threading.Thread(target=self.read, args=(node,)) for node in nodes_of(cluster)
+        ]
         for thread in self.threads:
             thread.start()
 
@@ -310,8 +332,13 @@ def test_no_node_returns_an_old_value_while_leaders_die(tmp_path):
                 time.sleep(1.5)
                 node.start()
             cluster.wait_caught_up()
-        cluster.wait(lambda: "" if watched.reads > 1_000 and min(watched.acknowledged) > 10
-                     else f"{watched.reads} reads, {watched.acknowledged} writes")
+        cluster.wait(
+            lambda: (
+                ""
+                if watched.reads > 1_000 and min(watched.acknowledged) > 10
+                else f"{watched.reads} reads, {watched.acknowledged} writes"
+            )
+        )
         watched.end()
         assert watched.stale == []
 
@@ -325,13 +352,24 @@ def test_a_read_through_load_succeeds_after_the_connected_node_is_killed(tmp_pat
             assert cache.get_or_load("k", lambda: "loaded", lease=5) == b"loaded"
 
 
-@pytest.mark.parametrize("header", [{"Quorate-Fence": "lock=5"}, {"If-Match": '"9"'},
-                                    {"If-None-Match": "*"}, {"Quorate-Keyspace": "other"}])
+@pytest.mark.parametrize(
+    "header",
+    [
+        {"Quorate-Fence": "lock=5"},
+        {"If-Match": '"9"'},
+        {"If-None-Match": "*"},
+        {"Quorate-Keyspace": "other"},
+    ],
+)
 def test_a_write_refuses_an_unsupported_condition_header(shared, header):
     with httpx.Client(base_url=f"http://127.0.0.1:{shared.nodes[1].http}", timeout=30) as http:
-        for method, path, body in [("PUT", "guarded", b"1"), ("DELETE", "guarded", b""),
-                                   ("POST", "put_many", b'{"items":[{"key":"guarded"}]}')]:
-            refused = http.request(method, f"/v1/caches/default/{path}", content=body,
-                                   headers=header)
+        for method, path, body in [
+            ("PUT", "guarded", b"1"),
+            ("DELETE", "guarded", b""),
+            ("POST", "put_many", b'{"items":[{"key":"guarded"}]}'),
+        ]:
+            refused = http.request(
+                method, f"/v1/caches/default/{path}", content=body, headers=header
+            )
             assert refused.status_code == 400 and "does not support" in refused.text
         assert http.get("/v1/kv/guarded").status_code == 404

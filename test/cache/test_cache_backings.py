@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Cache regions in volatile keyspaces: without a backing store, backed by a real Redis, or by a
 durable keyspace."""
+
 import itertools
 import select
 import signal
@@ -123,8 +124,13 @@ def test_a_cache_without_a_backing_store_returns_no_stale_value_after_a_failover
             time.sleep(1)
             node.start()
             cluster.wait_caught_up()
-        cluster.wait(lambda: "" if len(seen) > 500 and acknowledged[0] > 50
-                     else f"{len(seen)} reads, {acknowledged[0]} writes")
+        cluster.wait(
+            lambda: (
+                ""
+                if len(seen) > 500 and acknowledged[0] > 50
+                else f"{len(seen)} reads, {acknowledged[0]} writes"
+            )
+        )
         stop.set()
         for thread in threads:
             thread.join(60)
@@ -149,8 +155,13 @@ def test_values_are_stored_in_a_backing_redis_server(shared, server):
 
 
 def test_a_stalled_backing_redis_does_not_extend_a_ttl(shared, server):
-    cache = region(shared, "stalled", backing="redis", write_back="10ms",
-                   redis=f"redis://127.0.0.1:{server.port}/4")
+    cache = region(
+        shared,
+        "stalled",
+        backing="redis",
+        write_back="10ms",
+        redis=f"redis://127.0.0.1:{server.port}/4",
+    )
     client = redis.Redis(port=server.port, db=4)
     cache.put("warm", "1")
     wait_until(lambda: client.get("warm"))
@@ -200,12 +211,18 @@ def test_cached_values_are_served_while_the_backing_redis_is_down(shared, server
     assert [one.get("known") for one in each] == [b"1"] * len(each)
     server.kill()
     # A node may not have noticed yet that its connection is closed.
-    wait_until(lambda: all(node.client().get("/v1/caches/outage/unknown").status == 503
-                           for node in shared.nodes.values()))
+    wait_until(
+        lambda: all(
+            node.client().get("/v1/caches/outage/unknown").status == 503
+            for node in shared.nodes.values()
+        )
+    )
     for node in shared.nodes.values():
         client = node.client()
-        for refused in (client.put("/v1/caches/outage/known", b"2"),
-                        client.get("/v1/caches/outage/unknown")):
+        for refused in (
+            client.put("/v1/caches/outage/known", b"2"),
+            client.get("/v1/caches/outage/unknown"),
+        ):
             assert refused.status == 503 and b"Redis server at 127.0.0.1" in refused.body
         assert client.get("/v1/caches/outage/known").body == b"1"
     server.start()
@@ -214,8 +231,13 @@ def test_cached_values_are_served_while_the_backing_redis_is_down(shared, server
 
 
 def test_write_back_saves_values_after_a_delay(shared, server):
-    cache = region(shared, "later", backing="redis", write_back="1s",
-                   redis=f"redis://127.0.0.1:{server.port}/2")
+    cache = region(
+        shared,
+        "later",
+        backing="redis",
+        write_back="1s",
+        redis=f"redis://127.0.0.1:{server.port}/2",
+    )
     client = redis.Redis(port=server.port, db=2)
     begun = time.monotonic()
     for number in range(50):
@@ -253,9 +275,15 @@ def test_a_graceful_stop_under_writes_loses_no_acknowledged_value(tmp_path, serv
                 with suppress(quorate.Error):
                     cache.put_many(dict.fromkeys(keys, "v"))
                     acknowledged.extend(keys)
+
     with Cluster(tmp_path / "cluster", count, CALM) as cluster:
-        region(cluster.start().wait_settled(), "later", backing="redis", write_back="1h",
-               redis=f"redis://127.0.0.1:{server.port}/0")
+        region(
+            cluster.start().wait_settled(),
+            "later",
+            backing="redis",
+            write_back="1h",
+            redis=f"redis://127.0.0.1:{server.port}/0",
+        )
         node = cluster.leader(1)
         writers = [threading.Thread(target=write, args=(name,)) for name in "abcd"]
         for writer in writers:
@@ -274,13 +302,23 @@ def test_a_graceful_stop_under_writes_loses_no_acknowledged_value(tmp_path, serv
 
 def test_a_node_may_not_stop_while_its_values_cannot_be_saved(shared, server):
     def must_run():
-        return {(node.number, each["id"]) for node in shared.nodes.values()
-                for each in node.status(30)["nodes"] if "write_back" in each["may_stop_why"]}
+        return {
+            (node.number, each["id"])
+            for node in shared.nodes.values()
+            for each in node.status(30)["nodes"]
+            if "write_back" in each["may_stop_why"]
+        }
+
     server.kill()
-    cache = region(shared, "unsaved", backing="redis", write_back="1h",
-                   redis=f"redis://127.0.0.1:{server.port}/4")
+    cache = region(
+        shared,
+        "unsaved",
+        backing="redis",
+        write_back="1h",
+        redis=f"redis://127.0.0.1:{server.port}/4",
+    )
     cache.put("k", "1")
-    holder, = (each["node"] for each in cache.stats()["nodes"] if each["modified"])
+    (holder,) = (each["node"] for each in cache.stats()["nodes"] if each["modified"])
     wait_until(lambda: must_run() == {(number, holder) for number in shared.nodes})
     assert "cannot be reached" in " ".join(shared.nodes[holder].status(30)["warnings"])
     server.start()
@@ -299,12 +337,19 @@ def test_a_large_backlog_is_saved_after_an_outage(tmp_path, server, action):
         def pin(target):
             for group in groups:
                 assert node.client(30).post("/cluster/pin", {"group": group, "to": target}).ok
-            wait_until(lambda: all(cluster.leader(group).number == target for group in groups),
-                       within=120)
+            wait_until(
+                lambda: all(cluster.leader(group).number == target for group in groups), within=120
+            )
+
         pin(1)
         server.kill()
-        cache = region(cluster, "later", backing="redis", write_back="1h",
-                       redis=f"redis://127.0.0.1:{server.port}/0")
+        cache = region(
+            cluster,
+            "later",
+            backing="redis",
+            write_back="1h",
+            redis=f"redis://127.0.0.1:{server.port}/0",
+        )
         for batch in range(300):
             cache.put_many({f"{batch}:{number}": "v" * 100 for number in range(1_000)})
         assert not node.status(30)["nodes"][0]["may_stop"]
@@ -322,6 +367,7 @@ def test_a_large_backlog_is_saved_after_an_outage(tmp_path, server, action):
 @pytest.fixture
 def distant(server):
     """The URL of a relay that delays each request to the Redis server by 0.1 s."""
+
     class Relay(socketserver.BaseRequestHandler):
         def handle(self):
             with socket.create_connection(("127.0.0.1", server.port)) as link, suppress(OSError):
@@ -340,7 +386,8 @@ def distant(server):
 
 @pytest.mark.parametrize("count, backlog", [(1, 0), (3, 20_000)])
 def test_a_graceful_stop_under_load_saves_every_acknowledged_write(
-        tmp_path, server, distant, count, backlog):
+    tmp_path, server, distant, count, backlog
+):
     def write():
         with redis.Redis(port=entry.resp) as client:
             for key in itertools.takewhile(lambda _: not done.wait(0.005), itertools.count()):
@@ -349,11 +396,12 @@ def test_a_graceful_stop_under_load_saves_every_acknowledged_write(
                     acknowledged.append(f"{{a}}new{key}")
 
     with Cluster(tmp_path / "cluster", count, {**CALM, "stop_timeout": "25s"}) as cluster:
-        cache = region(cluster.start().wait_settled(), "later", backing="redis", redis=distant,
-                       write_back="1h")
+        cache = region(
+            cluster.start().wait_settled(), "later", backing="redis", redis=distant, write_back="1h"
+        )
         acknowledged, done = [f"{{a}}{key}" for key in range(backlog + 1)], threading.Event()
         for begin in range(0, len(acknowledged), 500):
-            cache.put_many(dict.fromkeys(acknowledged[begin:begin + 500], "1"))
+            cache.put_many(dict.fromkeys(acknowledged[begin : begin + 500], "1"))
         stopping = cluster.nodes[max(cache.stats()["nodes"], key=lambda n: n["modified"])["node"]]
         entry = next((node for node in cluster.running() if node is not stopping), stopping)
         writer = threading.Thread(target=write)
@@ -412,9 +460,11 @@ def test_only_cache_commands_can_use_a_backed_keyspace(shared):
     assert node.client(30).post("/v1/keyspaces", {"name": "public"}).ok
     region(shared, "private", backing_keyspace="public").put("k", "1")
     assert node.client().get("/v1/kv/k?keyspace=public").body == b"1"
-    for refused in (node.client().get("/v1/kv/k?keyspace=private"),
-                    node.client().put("/v1/kv/k?keyspace=private", "2"),
-                    node.client().call("DELETE", "/v1/keyspaces/private")):
+    for refused in (
+        node.client().get("/v1/kv/k?keyspace=private"),
+        node.client().put("/v1/kv/k?keyspace=private", "2"),
+        node.client().call("DELETE", "/v1/keyspaces/private"),
+    ):
         assert refused.status in (409, 412) and b"cache" in refused.body, refused
     with redis.Redis(port=node.resp) as client, pytest.raises(redis.ResponseError, match="cache"):
         client.execute_command("KV.USE", "private")
@@ -429,15 +479,21 @@ def test_leaders_are_balanced_in_spite_of_unsaved_values(tmp_path):
         values = {b"k%d" % number: b"%d" % number for number in range(500)}
         cache.put_many(values)
         returning.start()
-        wait_until(lambda: any(cluster.leader(group) is returning
-                               for group in range(1, GROUPS + 1)), within=120)
+        wait_until(
+            lambda: any(cluster.leader(group) is returning for group in range(1, GROUPS + 1)),
+            within=120,
+        )
         assert cache.get_many(values) == values
 
 
 def test_wrong_settings_are_refused(shared):
     cache = quorate.Cache("wrong", nodes_of(shared), timeout=30)
-    for settings in ({"backing": "redis"}, {"backing": "redis", "redis": "localhost"},
-                     {"backing": "none", "write_back": "1s"}, {"backing": "disk"}):
+    for settings in (
+        {"backing": "redis"},
+        {"backing": "redis", "redis": "localhost"},
+        {"backing": "none", "write_back": "1s"},
+        {"backing": "disk"},
+    ):
         with pytest.raises(quorate.Error):
             cache.configure(**settings)
     with pytest.raises(quorate.Error):

@@ -4,6 +4,7 @@
 The example program transfers money between accounts in transactions, and watches the accounts. It
 exits with 0 only if each transfer was applied once and observed once.
 """
+
 import pathlib
 import subprocess
 import time
@@ -30,8 +31,9 @@ def move_money(cluster, seconds):
     command = [example("ledger"), "-", str(seconds)]
     command += [f"127.0.0.1:{node.resp}" for node in cluster.nodes.values()]
     end = time.monotonic() + seconds
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True) as process:
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ) as process:
         kills = 0
         while time.monotonic() < end - 2:
             # The group of the accounts is unknown here, so kill the leader of each group in turn.
@@ -55,8 +57,12 @@ def test_each_transfer_is_applied_and_watched_once_while_leaders_are_killed(clus
 
 def test_python_and_cpp_clients_share_a_barrier_of_the_same_name(cluster):
     address = f"127.0.0.1:{cluster.nodes[1].resp}"
-    with subprocess.Popen([example("barrier"), "-", address, "start", "2"], stdout=subprocess.PIPE,
-                          text=True) as other, quorate.Client(nodes_of(cluster)) as client:
+    with (
+        subprocess.Popen(
+            [example("barrier"), "-", address, "start", "2"], stdout=subprocess.PIPE, text=True
+        ) as other,
+        quorate.Client(nodes_of(cluster)) as client,
+    ):
         mine = quorate.Barrier(client, "start", parties=2).wait(timeout=ENDS_WITHIN)
         said, _ = other.communicate(timeout=ENDS_WITHIN)
     assert sorted([mine, int(said)]) == [0, 1]
@@ -70,10 +76,12 @@ def test_the_lock_call_command_refuses_bad_arguments_and_a_wrong_cluster_id(clus
         said, answer = client.execute_command("LOCK.CALL", "any", "acquire", 7, claim)
         assert said == identity and answer[:3] == [b"granted", 1, b"token"]
         assert node.client().insist("GET", "/v1/locks/x?domain=7").ok
-        for words, error in [(("0" * 16, "acquire", 7, claim), "another cluster"),
-                             ((identity, "heartbeat", 7, "{}"), "no such lock operation"),
-                             ((identity, "acquire", "seven", claim), "domain"),
-                             ((identity, "acquire", 7, "{"), "JSON"),
-                             ((identity, "acquire", 7, claim.replace('"a"', '"b"')), "not free")]:
+        for words, error in [
+            (("0" * 16, "acquire", 7, claim), "another cluster"),
+            ((identity, "heartbeat", 7, "{}"), "no such lock operation"),
+            ((identity, "acquire", "seven", claim), "domain"),
+            ((identity, "acquire", 7, "{"), "JSON"),
+            ((identity, "acquire", 7, claim.replace('"a"', '"b"')), "not free"),
+        ]:
             with pytest.raises(redis.RedisError, match=error):
                 client.execute_command("LOCK.CALL", *words)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The asyncio client has the same methods as the blocking one, and handles cancellation."""
+
 import asyncio
 import inspect
 import json
@@ -32,15 +33,21 @@ def connect(cluster, **options):
 
 def verbs(kind):
     """Names and parameters of all public methods. Types may differ, parameters may not."""
-    return {name: [(each.name, each.kind, each.default)
-                   for each in inspect.signature(method).parameters.values()]
-            for name, method in inspect.getmembers(kind, inspect.isfunction)
-            if not name.startswith("_")}
+    return {
+        name: [
+            (each.name, each.kind, each.default)
+            for each in inspect.signature(method).parameters.values()
+        ]
+        for name, method in inspect.getmembers(kind, inspect.isfunction)
+        if not name.startswith("_")
+    }
 
 
 # Methods that the parts of the client call on each other, and that users do not need.
-INTERNAL = {"Held": {"covers", "learn_token", "learn_grant", "learn_held"},
-            "LockSession": {"forget", "interrupt", "watch_call"}}
+INTERNAL = {
+    "Held": {"covers", "learn_token", "learn_grant", "learn_held"},
+    "LockSession": {"forget", "interrupt", "watch_call"},
+}
 
 
 @pytest.mark.parametrize("name", aio.__all__)
@@ -82,6 +89,7 @@ def test_the_async_client_reads_and_writes_keys(shared):
 
 def test_a_cancelled_call_does_not_pass_its_response_to_another_task(shared):
     """The response to a cancelled call must not be delivered to the next call."""
+
     async def work():
         async with connect(shared) as db:
             await db.put_many({f"task/{number}": str(number) for number in range(8)})
@@ -98,7 +106,7 @@ def test_a_cancelled_call_does_not_pass_its_response_to_another_task(shared):
                     try:
                         item = await asyncio.wait_for(db.get(f"task/{number}"), limit)
                         assert item.text == str(number)
-                    except asyncio.TimeoutError:
+                    except TimeoutError:
                         cancelled += 1
 
             await asyncio.gather(*map(read, range(8)))
@@ -125,7 +133,8 @@ def test_a_watch_goes_on_while_a_node_dies(cluster):
                     cluster.nodes[1].kill()
                     cluster.nodes[1].start()
             assert [(await watch.__anext__()).value for _ in range(20)] == [
-                b"%d" % number for number in range(20)]
+                b"%d" % number for number in range(20)
+            ]
             await watch.aclose()
 
     run(work())
@@ -137,11 +146,11 @@ def test_the_async_client_sends_and_consumes_messages(shared):
             waiting = asyncio.create_task(queue.receive(wait=30))
             await asyncio.to_thread(wait_for_blocked_clients, shared.nodes.values(), 1)
             assert await queue.send("first", key="k", headers={"a": "b"})
-            message, = await waiting
+            (message,) = await waiting
             assert (message.text, message.key, message.headers) == ("first", b"k", {"a": "b"})
             await message.extend(60)
             await message.nack()
-            message, = await queue.receive(wait=30)
+            (message,) = await queue.receive(wait=30)
             assert message.deliveries == 2
             await message.ack()
             assert await queue.receive() == [] and (await queue.stats())["in_flight"] == 0
@@ -152,8 +161,11 @@ def test_the_async_client_sends_and_consumes_messages(shared):
 def test_the_async_client_supports_locks_and_elections(shared):
     async def work():
         nodes = nodes_of(shared)
-        async with aio.LockSession(nodes, timeout=30) as mine, connect(shared) as db, \
-                aio.LockSession(nodes, timeout=30) as other:
+        async with (
+            aio.LockSession(nodes, timeout=30) as mine,
+            connect(shared) as db,
+            aio.LockSession(nodes, timeout=30) as other,
+        ):
             async with mine.acquire("aio/lock") as held:
                 await db.put("aio/k", "v", fence=held)
                 with pytest.raises(quorate.TimedOut):
@@ -225,7 +237,9 @@ def test_a_lock_session_refuses_a_second_asyncio_task_while_a_lock_is_held(share
 
             results = await asyncio.gather(lock(), lock(), return_exceptions=True)
             assert sorted(type(result).__name__ for result in results) == [
-                "NoneType", "RuntimeError"]
+                "NoneType",
+                "RuntimeError",
+            ]
 
     run(work())
 
@@ -235,13 +249,26 @@ def test_the_sync_and_async_clients_support_tls_and_authentication(directory, tm
     token.write_text("r" * 48 + "\n")
     token.chmod(0o600)
     for words in (["node", "1"], ["client", "app"]):
-        subprocess.run([BINARY, "certs", *words, "--dir", tmp_path / "certs"], check=True,
-                       timeout=30, capture_output=True)
-    certs = {name: str(tmp_path / "certs" / file) for name, file in (
-        ("authority", "ca.pem"), ("certificate", "client-app.pem"),
-        ("key", "client-app.key"))}
-    settings = {"tls.directory": str(tmp_path / "certs"), "tls.clients": "required",
-                "access.control": True, "access.root_token_file": str(token)}
+        subprocess.run(
+            [BINARY, "certs", *words, "--dir", tmp_path / "certs"],
+            check=True,
+            timeout=30,
+            capture_output=True,
+        )
+    certs = {
+        name: str(tmp_path / "certs" / file)
+        for name, file in (
+            ("authority", "ca.pem"),
+            ("certificate", "client-app.pem"),
+            ("key", "client-app.key"),
+        )
+    }
+    settings = {
+        "tls.directory": str(tmp_path / "certs"),
+        "tls.clients": "required",
+        "access.control": True,
+        "access.root_token_file": str(token),
+    }
 
     async def work(address):
         async with aio.Client(address, token="r" * 48, timeout=30, **certs) as db:

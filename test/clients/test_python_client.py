@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The Python client: every method, and its behaviour while nodes fail."""
+
 import ast
 import json
 import os
@@ -15,6 +16,7 @@ import time
 import pytest
 
 from waiting import wait_until
+
 PACKAGE = pathlib.Path(__file__).resolve().parents[2] / "clients/python"
 sys.path.insert(0, str(PACKAGE))
 
@@ -96,8 +98,10 @@ def test_keys_are_found_through_an_index(shared):
         wait_until(lambda: [each["state"] for each in db.indexes()] == ["ready"])
         found = [item.key.decode() for item in db.find("ages", equals=3, page=3)]
         assert found == sorted(f"p/{n}" for n in range(3, 50, 7))
-        ages = [json.loads(item.value)["user"]["age"]
-                for item in db.find("ages", above=1, to=4, reverse=True, page=5)]
+        ages = [
+            json.loads(item.value)["user"]["age"]
+            for item in db.find("ages", above=1, to=4, reverse=True, page=5)
+        ]
         assert ages == sorted((n % 7 for n in range(50) if 1 < n % 7 <= 4), reverse=True)
         assert db.drop_index("ages") is True
         assert db.drop_index("ages") is False
@@ -212,6 +216,7 @@ def together(number, work):
 
 def test_threads_share_a_client_and_see_only_their_own_responses(shared):
     with connect(shared) as db:
+
         def use(number):
             for turn in range(100):
                 db.put(f"thread/{number}", f"{number}/{turn}")
@@ -227,6 +232,7 @@ class Interrupted(BaseException):
 @pytest.fixture
 def alarm():
     """Provides a function that interrupts the main thread after a number of seconds."""
+
     def interrupt(*_):
         raise Interrupted
 
@@ -239,6 +245,7 @@ def alarm():
 def test_a_call_that_is_interrupted_leaves_no_response_for_the_next(shared, alarm):
     interrupted, quickest = 0, 30.0
     with connect(shared) as db:
+
         def read():
             for number in range(10):
                 assert db.get(f"signal/{number}").text == str(number)
@@ -289,13 +296,32 @@ def test_a_child_process_does_not_release_its_parents_locks(shared):
 
 def test_node_addresses_are_parsed_and_invalid_ones_are_refused(shared):
     hosts = nodes_of(shared)
-    for given in (f"http://{hosts[0]}", f"http://{hosts[0]}/", f" {hosts[0]} , {hosts[1]},",
-                  [f"http://{host}" for host in hosts]):
+    for given in (
+        f"http://{hosts[0]}",
+        f"http://{hosts[0]}/",
+        f" {hosts[0]} , {hosts[1]},",
+        [f"http://{host}" for host in hosts],
+    ):
         with quorate.Client(given) as db:
             assert db.get("no such key") is None
-    for wrong in ("127.0.0.1", "http://127.0.0.1", "localhost:http", ":8001", "a:0", "a:65536", "",
-                  [], "a:1 b:1", "redis://a:1", "http://a:1/v1", "::1:8001", "http://u:p@a:1",
-                  "http://a:1,https://b:1", 8001, [8001]):
+    for wrong in (
+        "127.0.0.1",
+        "http://127.0.0.1",
+        "localhost:http",
+        ":8001",
+        "a:0",
+        "a:65536",
+        "",
+        [],
+        "a:1 b:1",
+        "redis://a:1",
+        "http://a:1/v1",
+        "::1:8001",
+        "http://u:p@a:1",
+        "http://a:1,https://b:1",
+        8001,
+        [8001],
+    ):
         with pytest.raises((ValueError, TypeError), match="node|iterable"):
             quorate.Client(wrong)
     with pytest.raises(ValueError, match="use https"):
@@ -308,8 +334,11 @@ def test_node_addresses_are_parsed_and_invalid_ones_are_refused(shared):
 
 def test_a_deposed_leader_changes_nothing(shared):
     nodes = nodes_of(shared)
-    with connect(shared) as db, quorate.LockSession(nodes, lease=6, timeout=30) as session, \
-            quorate.LockSession(nodes, timeout=30) as other:
+    with (
+        connect(shared) as db,
+        quorate.LockSession(nodes, lease=6, timeout=30) as session,
+        quorate.LockSession(nodes, timeout=30) as other,
+    ):
         election = quorate.Election(session, "fences/leader")
         with pytest.raises(quorate.LeaseLost, match="does not lead"):
             db.put("fences/k", "early", fence=election)
@@ -380,9 +409,10 @@ def test_the_client_does_not_follow_a_redirect_to_an_unknown_address():
             link, _ = node.accept()
             with link:
                 link.recv(65536)
-                link.sendall(f"HTTP/1.1 421 X\r\nQuorate-Leader: 127.0.0.1:{other.getsockname()[1]}"
-                             f"\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n{body}"
-                             .encode())
+                link.sendall(
+                    f"HTTP/1.1 421 X\r\nQuorate-Leader: 127.0.0.1:{other.getsockname()[1]}"
+                    f"\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+                )
 
     thread = threading.Thread(target=serve, daemon=True)
     thread.start()
@@ -400,11 +430,21 @@ def test_the_readme_uses_only_names_that_the_package_has():
     assert len(blocks) >= 2
     for text in blocks:
         tree = ast.parse(text)
-        for name in {each.attr for each in ast.walk(tree) if isinstance(each, ast.Attribute)
-                     and isinstance(each.value, ast.Name) and each.value.id == "quorate"}:
+        for name in {
+            each.attr
+            for each in ast.walk(tree)
+            if isinstance(each, ast.Attribute)
+            and isinstance(each.value, ast.Name)
+            and each.value.id == "quorate"
+        }:
             assert hasattr(quorate, name), name
-        for name in {each.attr for each in ast.walk(tree) if isinstance(each, ast.Attribute)
-                     and isinstance(each.value, ast.Name) and each.value.id == "db"}:
+        for name in {
+            each.attr
+            for each in ast.walk(tree)
+            if isinstance(each, ast.Attribute)
+            and isinstance(each.value, ast.Name)
+            and each.value.id == "db"
+        }:
             assert hasattr(quorate.Client, name), name
 
 
@@ -413,8 +453,11 @@ def test_the_environment_gives_defaults_and_arguments_win(directory, tmp_path, m
     token.write_text("r" * 48 + "\n")
     token.chmod(0o600)
     subprocess.run([BINARY, "certs", "node", "1", "--dir", certs], check=True, capture_output=True)
-    settings = {"tls.directory": str(certs), "access.control": True,
-                "access.root_token_file": str(token)}
+    settings = {
+        "tls.directory": str(certs),
+        "access.control": True,
+        "access.root_token_file": str(token),
+    }
     with Cluster(directory, count=1, settings=settings) as made:
         made.nodes[1].start()
         address = f"127.0.0.1:{made.nodes[1].http}"

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The examples of the Python client run, and both they and the package pass the type check."""
+
 import asyncio
 import itertools
 import os
@@ -30,8 +31,13 @@ def shared(tmp_path_factory):
 def start(cluster, program, *arguments):
     nodes = ",".join(nodes_of(cluster))
     environment = {**os.environ, "PYTHONPATH": PACKAGE, "QUORATE_NODES": nodes}
-    return subprocess.Popen([sys.executable, str(EXAMPLES / program), *arguments], text=True,
-                            stdout=subprocess.PIPE, env=environment, preexec_fn=interruptible)
+    return subprocess.Popen(
+        [sys.executable, str(EXAMPLES / program), *arguments],
+        text=True,
+        stdout=subprocess.PIPE,
+        env=environment,
+        preexec_fn=interruptible,
+    )
 
 
 def interruptible():
@@ -43,16 +49,30 @@ def test_the_package_and_its_examples_pass_strict_mypy(tmp_path):
     """mypy --strict accepts the examples and the package, and finds a mistake in a program."""
     wrong = tmp_path / "wrong.py"
     wrong.write_text('import quorate\nprint(quorate.Client(tokn="x").put("a", "b", if_new=True))\n')
-    done = subprocess.run([sys.executable, "-m", "mypy", "--strict", "--cache-dir", tmp_path,
-                           PACKAGE + "/quorate", EXAMPLES, wrong],
-                          capture_output=True, text=True, timeout=300,
-                          env={**os.environ, "MYPYPATH": PACKAGE})
+    done = subprocess.run(
+        [
+            sys.executable,
+            "-m",
+            "mypy",
+            "--strict",
+            "--cache-dir",
+            tmp_path,
+            PACKAGE + "/quorate",
+            EXAMPLES,
+            wrong,
+        ],
+        capture_output=True,
+        text=True,
+        timeout=300,
+        env={**os.environ, "MYPYPATH": PACKAGE},
+    )
     errors = [line for line in done.stdout.splitlines() if ": error:" in line]
     assert len(errors) == 2 and all("wrong.py:2: " in error for error in errors), done.stdout
 
 
 def test_the_code_of_the_readme_runs(shared, monkeypatch, tmp_path):
     """Runs all code blocks in order."""
+
     async def first_change(*arguments):
         async for change in watch_async(*arguments):
             yield change
@@ -61,8 +81,11 @@ def test_the_code_of_the_readme_runs(shared, monkeypatch, tmp_path):
     watch, watch_async = quorate.Client.watch, aio.Client.watch  # real watches never end
     monkeypatch.setattr(quorate.Client, "watch", lambda *given: itertools.islice(watch(*given), 1))
     monkeypatch.setattr(aio.Client, "watch", first_change)
-    page = re.sub(r"127\.0\.0\.1:800(\d)", lambda port: nodes_of(shared)[int(port[1]) - 1],
-                  (EXAMPLES.parent / "README.md").read_text())
+    page = re.sub(
+        r"127\.0\.0\.1:800(\d)",
+        lambda port: nodes_of(shared)[int(port[1]) - 1],
+        (EXAMPLES.parent / "README.md").read_text(),
+    )
     blocks = re.findall(r"^```python\n(.*?)^```$", page, re.M | re.S)
     program = tmp_path / "readme.py"  # a stream job needs the source of its functions
     program.write_text("".join(blocks))
@@ -72,9 +95,11 @@ def test_the_code_of_the_readme_runs(shared, monkeypatch, tmp_path):
 
 def test_the_web_session_example_logs_users_in(shared, monkeypatch):
     from fastapi import testclient as testing  # pylint: disable=import-outside-toplevel
+
     monkeypatch.setenv("QUORATE_NODES", ",".join(nodes_of(shared)))
     monkeypatch.syspath_prepend(str(EXAMPLES))
     import sessions  # pylint: disable=import-error,import-outside-toplevel
+
     with testing.TestClient(sessions.app) as web:
         assert web.get("/me").status_code == 401
         assert web.post("/login", json={"user": "ada"}).json() == {"user": "ada"}
@@ -95,7 +120,8 @@ def test_the_worker_example_processes_messages_and_reports_failures(shared):
         worker = start(shared, "worker.py")
         assert {worker.stdout.readline(), worker.stdout.readline()} == {
             f"mail {number} to ada@example.org\n",
-            f"mail {broken} failed: 'nobody' is not an address\n"}
+            f"mail {broken} failed: 'nobody' is not an address\n",
+        }
         worker.send_signal(signal.SIGTERM)
         worker.communicate(timeout=30)
         assert worker.returncode == 0

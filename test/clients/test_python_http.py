@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The HTTP parser and the retry logic of the Python client, tested without a server."""
+
 import json
 import types
 
@@ -27,7 +28,7 @@ RESPONSES = [
 def test_a_response_is_parsed_correctly_however_its_bytes_are_split(data, status, body):
     for size in range(1, len(data) + 1):
         reader = Reader()
-        pieces = [data[at:at + size] for at in range(0, len(data), size)]
+        pieces = [data[at : at + size] for at in range(0, len(data), size)]
         assert [reader.feed(piece) for piece in pieces] == [False] * (len(pieces) - 1) + [True]
         assert (reader.answer.status, reader.answer.body) == (status, body)
 
@@ -39,11 +40,19 @@ def test_header_names_are_case_insensitive():
     assert reader.answer.header("leader") is None
 
 
-@pytest.mark.parametrize("data", [
-    b"+PONG\r\n\r\n\r\n", b"HTTP/1.1 abc\r\n\r\n", b"x" * (HEAD_BYTES_MAX + 1),
-    b"HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n",
-    b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\ntoo much",
-    CHUNKED + b"zz\r\n", CHUNKED + b"-1\r\n", CHUNKED + b"3\r\nabcdef\r\n"])
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"+PONG\r\n\r\n\r\n",
+        b"HTTP/1.1 abc\r\n\r\n",
+        b"x" * (HEAD_BYTES_MAX + 1),
+        b"HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n",
+        b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\ntoo much",
+        CHUNKED + b"zz\r\n",
+        CHUNKED + b"-1\r\n",
+        CHUNKED + b"3\r\nabcdef\r\n",
+    ],
+)
 def test_a_malformed_response_is_refused(data):
     with pytest.raises(ProtocolError):
         Reader().feed(data)
@@ -61,7 +70,7 @@ def test_a_response_that_ends_early_is_refused():
 def test_json_lines_split_across_http_chunks_are_reassembled():
     lines = Lines()
     assert list(lines.feed(CHUNKED + b'8\r\n{"a":1}\n\r\n4\r\n{"a"\r\n')) == [{"a": 1}]
-    assert list(lines.feed(b'6\r\n:2}\n\n\n\r\n')) == [{"a": 2}]
+    assert list(lines.feed(b"6\r\n:2}\n\n\n\r\n")) == [{"a": 2}]
     assert not list(lines.feed(b"0\r\n\r\n"))
     assert lines.complete
 

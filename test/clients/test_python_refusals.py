@@ -4,6 +4,7 @@ result.
 
 The argument tests are generated from the type hints, so they also cover methods added later.
 """
+
 import asyncio
 import collections.abc
 import contextlib
@@ -20,13 +21,29 @@ from locking import nodes_of, quorate
 
 from quorate import aio, calls, streams, types, work  # locking.py sets sys.path  # isort: skip
 
-WRONG = {int: [1.9, True, "1", float("nan")],
-         float: ["1", "10m", True, float("nan"), float("inf"), 10 ** 400],
-         list: ["ab", b"ab"]}
+WRONG = {
+    int: [1.9, True, "1", float("nan")],
+    float: ["1", "10m", True, float("nan"), float("inf"), 10**400],
+    list: ["ab", b"ab"],
+}
 # Valid arguments, by parameter name.
-GOOD = {"key": "k", "name": "n", "value": "1", "body": "1", "keys": ["k"], "names": ["n"],
-        "messages": ["1"], "items": {"k": "1"}, "prefix": "k", "index": "i", "field": "f",
-        "script": "SELECT 1", "worker": "w", "verb": "ack", "loader": lambda: "1"}
+GOOD = {
+    "key": "k",
+    "name": "n",
+    "value": "1",
+    "body": "1",
+    "keys": ["k"],
+    "names": ["n"],
+    "messages": ["1"],
+    "items": {"k": "1"},
+    "prefix": "k",
+    "index": "i",
+    "field": "f",
+    "script": "SELECT 1",
+    "worker": "w",
+    "verb": "ack",
+    "loader": lambda: "1",
+}
 REFUSED = (TypeError, ValueError, quorate.InvalidArgument)
 
 
@@ -44,6 +61,7 @@ def nodes(single):
 @pytest.fixture
 def finish():
     """Provides a function that drives the result of a blocking or async method to completion."""
+
     async def run(result):
         if inspect.isawaitable(result):
             return await result
@@ -63,6 +81,7 @@ def twin(request):
 @pytest.fixture
 def opened(finish):
     """Opens a client until the end of the test."""
+
     def enter(client):
         if not hasattr(client, "__aenter__"):
             return stack.enter_context(client)
@@ -87,8 +106,9 @@ def kind_of(hint):
 def wrong_calls(function):
     """Yields each parameter, with arguments in which only that parameter is invalid."""
     known = vars(typing_extensions)
-    hints = typing.get_type_hints(function.__init__ if inspect.isclass(function) else function,
-                                  localns=known)
+    hints = typing.get_type_hints(
+        function.__init__ if inspect.isclass(function) else function, localns=known
+    )
     kinds, good = {}, {}
     for name, parameter in inspect.signature(function).parameters.items():
         if parameter.kind == parameter.VAR_KEYWORD:
@@ -126,15 +146,27 @@ def test_each_client_method_refuses_invalid_number_and_list_arguments(nodes, twi
     db, tasks = opened(twin.Client(nodes)), opened(twin.Tasks(nodes))
     queue, session = opened(twin.Queue("q", nodes)), opened(twin.LockSession(nodes))
     finish(queue.send_many(["1"] * 30))
-    subjects = [db, queue, finish(queue.receive())[0], opened(twin.Cache("default", nodes)), tasks,
-                tasks.run("r"), session, twin.Semaphore(session, "s", 99),
-                twin.Election(session, "e"), twin.ReadWriteLock(session, "w"),
-                opened(streams.SubmittedJob("j", nodes)),
-                quorate.Barrier(opened(quorate.Client(nodes)), "b", 1)]
+    subjects = [
+        db,
+        queue,
+        finish(queue.receive())[0],
+        opened(twin.Cache("default", nodes)),
+        tasks,
+        tasks.run("r"),
+        session,
+        twin.Semaphore(session, "s", 99),
+        twin.Election(session, "e"),
+        twin.ReadWriteLock(session, "w"),
+        opened(streams.SubmittedJob("j", nodes)),
+        quorate.Barrier(opened(quorate.Client(nodes)), "b", 1),
+    ]
     internal = ("linger", "forget")
-    methods = [getattr(subject, name) for subject in subjects
-               for name, _ in inspect.getmembers(type(subject), inspect.isfunction)
-               if not name.startswith("_") and name not in internal]
+    methods = [
+        getattr(subject, name)
+        for subject in subjects
+        for name, _ in inspect.getmembers(type(subject), inspect.isfunction)
+        if not name.startswith("_") and name not in internal
+    ]
 
     def use(result):  # the plan of a run is sent with its tasks
         return finish(result.submit() if isinstance(result, twin.Run) else result)
@@ -152,12 +184,16 @@ def test_invalid_options_are_refused(nodes, twin, opened, monkeypatch):
             with pytest.raises(REFUSED):
                 opened(twin.LockSession(nodes, **{name: value}))
     run = opened(quorate.Tasks(nodes)).run("needs")
-    assert accepted(quorate.command,
-                    lambda task: run.submit(quorate.command("true", **task.needs))) == []
-    for wrong in (lambda: work.command("true", labels="gpu").row(),
-                  lambda: quorate.Barrier(None, "b", 1.5),
-                  lambda: types.fence_query(("lock", True)),
-                  lambda: types.fence_query(("lock", 1, 0.0))):
+    assert (
+        accepted(quorate.command, lambda task: run.submit(quorate.command("true", **task.needs)))
+        == []
+    )
+    for wrong in (
+        lambda: work.command("true", labels="gpu").row(),
+        lambda: quorate.Barrier(None, "b", 1.5),
+        lambda: types.fence_query(("lock", True)),
+        lambda: types.fence_query(("lock", 1, 0.0)),
+    ):
         with pytest.raises(TypeError):
             wrong()
 
@@ -174,11 +210,22 @@ def test_a_short_duration_is_not_rounded_down_to_zero():
 
 
 def test_a_missing_keyspace_raises_not_found_but_a_missing_key_does_not(
-        nodes, twin, opened, finish):
+    nodes, twin, opened, finish
+):
     def reads(name):
         db, cache = opened(twin.Client(nodes, keyspace=name)), opened(twin.Cache(name, nodes))
-        return [db.get, db.exists, db.persist, db.elements, db.delete, cache.get, cache.get_item,
-                cache.delete, lambda key: db.expire(key, 1), lambda key: cache.get_many([key])]
+        return [
+            db.get,
+            db.exists,
+            db.persist,
+            db.elements,
+            db.delete,
+            cache.get,
+            cache.get_item,
+            cache.delete,
+            lambda key: db.expire(key, 1),
+            lambda key: cache.get_many([key]),
+        ]
 
     for read in reads("default"):
         assert not finish(read("missing"))
@@ -188,7 +235,8 @@ def test_a_missing_keyspace_raises_not_found_but_a_missing_key_does_not(
 
 
 def test_reading_a_key_as_another_type_raises_a_wrong_type_error(
-        single, nodes, twin, opened, finish):
+    single, nodes, twin, opened, finish
+):
     with redis.Redis(port=single.nodes[1].resp) as client:
         client.set("string", "1")
         client.sadd("set", "1")
@@ -217,9 +265,12 @@ def test_an_empty_name_is_refused(nodes, twin, opened, finish):
 
 def test_a_request_that_is_too_large_is_refused(nodes, twin, opened, finish):
     db, large = opened(twin.Client(nodes)), b"x" * (17 << 20)
-    for write in (lambda: db.put("k", large), lambda: db.put("k", "1", if_value=large[:1 << 20]),
-                  lambda: db.put("k", large[:16 << 20]),  # the node reads this one
-                  lambda: opened(twin.Queue("q", nodes)).send(large)):
+    for write in (
+        lambda: db.put("k", large),
+        lambda: db.put("k", "1", if_value=large[: 1 << 20]),
+        lambda: db.put("k", large[: 16 << 20]),  # the node reads this one
+        lambda: opened(twin.Queue("q", nodes)).send(large),
+    ):
         with pytest.raises(quorate.TooLarge):
             finish(write())
 
@@ -228,8 +279,10 @@ def test_client_and_server_have_the_same_request_size_limits(single):
     def first_status(path, body_bytes):
         """Sends only the header. The node responds with 100 if it would read the body."""
         with socket.create_connection(("127.0.0.1", single.nodes[1].http), 30) as link:
-            link.sendall(f"PUT {path} HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\n"
-                         f"Content-Length: {body_bytes}\r\n\r\n".encode())
+            link.sendall(
+                f"PUT {path} HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\n"
+                f"Content-Length: {body_bytes}\r\n\r\n".encode()
+            )
             return int(link.recv(12, socket.MSG_WAITALL).split()[1])
 
     assert first_status("/v1/kv/k", calls.BODY_BYTES_MAX) == 100

@@ -3,6 +3,7 @@
 
 A new route fails this test until a scene uses it or WITHOUT_SCENE names it.
 """
+
 import asyncio
 import fnmatch
 import json
@@ -20,33 +21,71 @@ from waiting import wait_until
 from quorate import aio, calls, streams  # locking.py sets sys.path  # isort: skip
 
 API = json.loads((pathlib.Path(__file__).resolve().parents[2] / "docs/openapi.json").read_text())
-ROUTES = [f"{method.upper()} {path}" for path, methods in API["paths"].items()
-          for method in methods]
+ROUTES = [
+    f"{method.upper()} {path}" for path, methods in API["paths"].items() for method in methods
+]
 
 WITHOUT_SCENE = {
     "for browsers and monitors": [
-        "GET /", "GET /docs", "GET /ui*", "GET /openapi.json", "GET /healthz", "GET /readyz",
-        "GET /metrics", "GET /v1/locks:busy", "GET /v1/locks:stats", "GET /v1/stream-workers",
-        "GET /v1/suites/*", "GET /v1/runs/{run}/audit", "POST /v1/redis"],
+        "GET /",
+        "GET /docs",
+        "GET /ui*",
+        "GET /openapi.json",
+        "GET /healthz",
+        "GET /readyz",
+        "GET /metrics",
+        "GET /v1/locks:busy",
+        "GET /v1/locks:stats",
+        "GET /v1/stream-workers",
+        "GET /v1/suites/*",
+        "GET /v1/runs/{run}/audit",
+        "POST /v1/redis",
+    ],
     "operators use the command line": ["* /access/*", "* /cluster/*", "POST /v1/*reset_fence"],
     "for the clients of other services": [
-        "* /api/*", "* /cache*", "* /jobs*", "* /lock", "GET /locks", "POST /unlock", "* /queue/*",
-        "GET /health", "GET /status", "GET /taskmanagers", "GET /task_results", "GET /statistics",
-        "GET /system_metrics", "* /workers*"],
+        "* /api/*",
+        "* /cache*",
+        "* /jobs*",
+        "* /lock",
+        "GET /locks",
+        "POST /unlock",
+        "* /queue/*",
+        "GET /health",
+        "GET /status",
+        "GET /taskmanagers",
+        "GET /task_results",
+        "GET /statistics",
+        "GET /system_metrics",
+        "* /workers*",
+    ],
     "for backups and imports": [
         "POST /v1/kv:commands",
         "GET /v1/keyspaces/*/changes",
-        "POST /v1/queues/{queue}/copy", "POST /v1/queues/{queue}/restore"],
+        "POST /v1/queues/{queue}/copy",
+        "POST /v1/queues/{queue}/restore",
+    ],
     "for the stream engine": [
-        "* /v1/stream-workers/*", "GET /v1/jobs/{job}/state", "POST /v1/queues/{queue}/append"],
+        "* /v1/stream-workers/*",
+        "GET /v1/jobs/{job}/state",
+        "POST /v1/queues/{queue}/append",
+    ],
     "for workers": [
-        "POST /v1/attempts/*", "DELETE /v1/workers/{worker}", "POST /v1/workers/{worker}/beat",
-        "POST /v1/workers/{worker}/next", "POST /v1/workers/{worker}/take",
-        "POST /v1/workers/{worker}/status", "PUT /v1/workers/{worker}"],
+        "POST /v1/attempts/*",
+        "DELETE /v1/workers/{worker}",
+        "POST /v1/workers/{worker}/beat",
+        "POST /v1/workers/{worker}/next",
+        "POST /v1/workers/{worker}/take",
+        "POST /v1/workers/{worker}/status",
+        "PUT /v1/workers/{worker}",
+    ],
     "a LockSession sends these by itself, in the background or after a failure": [
-        "GET /v1/lock-owners/*", "POST /v1/lock-owners/*"],
+        "GET /v1/lock-owners/*",
+        "POST /v1/lock-owners/*",
+    ],
     "the client does the same by another route": [
-        "DELETE /v1/caches/{region}/{key}", "GET /v1/runs/{run}/follow"],
+        "DELETE /v1/caches/{region}/{key}",
+        "GET /v1/runs/{run}/follow",
+    ],
 }
 
 
@@ -146,8 +185,9 @@ def runs(_, nodes):
         assert len(list(run.results())) == len(list(run.follow())) == 2
         assert run.retry(1).cancel() == 1
         run.drop()
-        assert httpx.put(f"http://{nodes[0]}/v1/workers/w",
-                         json={"pool": "mine", "lease": "5m"}).is_success
+        assert httpx.put(
+            f"http://{nodes[0]}/v1/workers/w", json={"pool": "mine", "lease": "5m"}
+        ).is_success
         for undo in (False, True):
             assert tasks.drain("w", undo=undo) == 0 and tasks.workers()[0]["draining"] != undo
 
@@ -219,8 +259,11 @@ def test_multi_key_writes_with_a_stale_fencing_token_are_refused(single):
             old = held.fence
         with session.acquire("fence") as held:
             db.put_many({"{t}a": "1"}, fence=held)
-        for write, what in ((db.put_many, {"{t}a": "2"}), (db.delete_many, ["{t}a"]),
-                            (db.delete_prefix, "{t}a")):
+        for write, what in (
+            (db.put_many, {"{t}a": "2"}),
+            (db.delete_many, ["{t}a"]),
+            (db.delete_prefix, "{t}a"),
+        ):
             with pytest.raises(quorate.PreconditionFailed):
                 write(what, fence=old)
         assert db.get("{t}a").text == "1" and db.delete("{t}a")

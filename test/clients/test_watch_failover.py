@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A watch continues at another node, without a gap, when its node has lost its leader."""
+
 import asyncio
 import http.server
 import json
@@ -41,8 +42,10 @@ def addresses():
             elif self.server in cut_off:
                 events = [LOST]
             body = "".join(json.dumps(event) + "\n" for event in events).encode()
-            return self.wfile.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
-                                    b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body))
+            return self.wfile.write(
+                b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+                b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body)
+            )
 
         def log_message(self, *_):
             pass
@@ -57,8 +60,13 @@ def addresses():
 
 
 def test_the_command_line(addresses):
-    done = subprocess.run([BINARY, "kv", "watch", "--count", "2", "--node", ",".join(addresses)],
-                          capture_output=True, text=True, timeout=120, check=False)
+    done = subprocess.run(
+        [BINARY, "kv", "watch", "--count", "2", "--node", ",".join(addresses)],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
     assert (done.stdout, done.stderr) == ("put\tkey1\tv\nput\tkey2\tv\n", "")
 
 
@@ -73,4 +81,5 @@ def test_the_asyncio_client(addresses):
         async with aio.Client(addresses) as client:
             changes = client.watch()
             return [(await anext(changes)).key for _ in range(3)]
+
     assert asyncio.run(keys()) == [None, b"key1", b"key2"]

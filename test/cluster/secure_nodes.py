@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nodes that run with TLS and access control, as `quorate init` configures them."""
+
 import contextlib
 import http.client
 import json
@@ -22,11 +23,19 @@ class SecureNode(Node):
         self.environment = {"OPENSSL_CONF": os.devnull}  # the system may restrict key exchanges
 
     def command(self):
-        settings = {"config": self.files / "quorate.conf", "data": self.data,
-                    "tls.directory": self.files, **SETTINGS, **self.settings,
-                    "access.root_token_file": self.files / "root.token"}
-        return [BINARY, "server",
-                *(f"--{re.sub('[._]', '-', key)}={value}" for key, value in settings.items())]
+        settings = {
+            "config": self.files / "quorate.conf",
+            "data": self.data,
+            "tls.directory": self.files,
+            **SETTINGS,
+            **self.settings,
+            "access.root_token_file": self.files / "root.token",
+        }
+        return [
+            BINARY,
+            "server",
+            *(f"--{re.sub('[._]', '-', key)}={value}" for key, value in settings.items()),
+        ]
 
     def get(self, path, **request):
         """Uses a new connection. Returns the body, or None after a failure."""
@@ -55,11 +64,17 @@ class SecureNode(Node):
 @contextlib.contextmanager
 def secure_cluster(directory, count, settings):
     # The generated ports are fixed, so each test process uses its own loopback addresses.
-    hosts = [f"127.{100 + os.getpid() // 256 % 100}.{os.getpid() % 256}.{11 + index}"
-             for index in range(count)]
+    hosts = [
+        f"127.{100 + os.getpid() // 256 % 100}.{os.getpid() % 256}.{11 + index}"
+        for index in range(count)
+    ]
     with Cluster(directory, count=0) as cluster:
-        subprocess.run([BINARY, "init", *hosts, "--dir", cluster.directory / "init"], check=True,
-                       capture_output=True, timeout=60)
+        subprocess.run(
+            [BINARY, "init", *hosts, "--dir", cluster.directory / "init"],
+            check=True,
+            capture_output=True,
+            timeout=60,
+        )
         for number, host in enumerate(hosts, 1):
             cluster.nodes[number] = SecureNode(number, cluster.directory, host, settings)
         yield cluster.start()

@@ -7,6 +7,7 @@ Runs all attacks on the loopback HOSTs, spread over that many source ADDRESSES. 
 LIMIT connections to a port. The program prints a line when the peer ports are full. When its input
 ends, it prints how many connections and responses each attack had.
 """
+
 import collections
 import contextlib
 import functools
@@ -24,7 +25,7 @@ import time
 
 RESP, HTTP, RAFT = 7001, 8001, 9001
 # The TLS code of each group, and a valid key share.
-X25519 = (0x001d, b"\x09" + bytes(31))
+X25519 = (0x001D, b"\x09" + bytes(31))
 FFDHE8192 = (0x0104, (4).to_bytes(1024, "big"))
 PAGE = b"GET /openapi.json HTTP/1.1\r\nHost: x\r\nAccept-Encoding: gzip\r\n\r\n"
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -34,14 +35,27 @@ TLS.set_ecdh_curve("prime256v1")  # the system's default may be expensive for th
 
 def client_hello(group):
     """Returns a ClientHello of TLS 1.3 that offers only this key exchange."""
+
     def sized(data, width=2):
         return len(data).to_bytes(width, "big") + data
+
     code = group[0].to_bytes(2, "big")
     # supported_groups, signature_algorithms, supported_versions and key_share of RFC 8446
-    extensions = {10: sized(code), 13: sized(b"\4\3"), 43: sized(b"\3\4", 1),
-                  51: sized(code + sized(group[1]))}
-    hello = b"\3\3" + bytes(33) + sized(b"\x13\1") + b"\1\0" + sized(
-        b"".join(kind.to_bytes(2, "big") + sized(data) for kind, data in extensions.items()))
+    extensions = {
+        10: sized(code),
+        13: sized(b"\4\3"),
+        43: sized(b"\3\4", 1),
+        51: sized(code + sized(group[1])),
+    }
+    hello = (
+        b"\3\3"
+        + bytes(33)
+        + sized(b"\x13\1")
+        + b"\1\0"
+        + sized(
+            b"".join(kind.to_bytes(2, "big") + sized(data) for kind, data in extensions.items())
+        )
+    )
     return b"\x16\3\1" + sized(b"\1" + sized(hello, 3))
 
 
@@ -122,6 +136,7 @@ def flood(make_request):
         yield from link.start_tls()
         while (yield from link.ask(make_request())):
             yield 0
+
     return attack
 
 
@@ -133,7 +148,7 @@ def abandon_expensive_hello(link):
 def damaged_request():
     request = bytearray(random.choice([PAGE, b"*2\r\n$4\r\nAUTH\r\n$1\r\na\r\n"]))
     at = random.randrange(len(request))
-    request[at:at + 1] = random.choice([b"-1", b"9" * 20, b"\r\n", b"%", b"\0", b"A" * 17_000])
+    request[at : at + 1] = random.choice([b"-1", b"9" * 20, b"\r\n", b"%", b"\0", b"A" * 17_000])
     return request
 
 
@@ -180,9 +195,12 @@ def main(limit, addresses, *hosts):
     tasks = [announce_start(counts, hosts), exit_at_end_of_input(counts)]
     for number, (name, attack) in enumerate(ATTACKS.items()):
         source = f"127.66.0.{1 + number % int(addresses)}"
-        tasks += [repeat(attack, index, source, (host, port), counts[name])
-                  for host in hosts[:attack.hosts] for port in attack.ports
-                  for index in range(min(attack.connections, int(limit)))]
+        tasks += [
+            repeat(attack, index, source, (host, port), counts[name])
+            for host in hosts[: attack.hosts]
+            for port in attack.ports
+            for index in range(min(attack.connections, int(limit)))
+        ]
     run(tasks)
 
 

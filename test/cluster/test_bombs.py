@@ -4,6 +4,7 @@
 Any client with access to one key can send them, alone or over many connections. Other clients must
 barely be delayed, no leader may change, and the memory of the nodes must stay bounded.
 """
+
 import contextlib
 import gzip
 import json
@@ -79,8 +80,14 @@ def request(method, path, body=b"", headers=()):
 def post(node, path, body):
     """Compresses the body, so that the request is small."""
     with connect_http(node) as link:
-        link.sendall(request("POST", path, gzip.compress(body.encode()),
-                             ["Content-Encoding: gzip", "Connection: close"]))
+        link.sendall(
+            request(
+                "POST",
+                path,
+                gzip.compress(body.encode()),
+                ["Content-Encoding: gzip", "Connection: close"],
+            )
+        )
         return link.recv(1 << 16)
 
 
@@ -108,8 +115,11 @@ HTTP_COPYING = {
     "append": ("POST", f"{KEY}/append"),
     "set_range": ("POST", f"{KEY}/set_range?offset=0", b"x"),
     "touch": ("POST", f"{KEY}/touch?ttl=1000s"),
-    "touch in a txn": ("POST", "/v1/kv:txn",
-                       b'{"then":[{"op":"touch","key":"{t}big","ttl":"1000s"}]}'),
+    "touch in a txn": (
+        "POST",
+        "/v1/kv:txn",
+        b'{"then":[{"op":"touch","key":"{t}big","ttl":"1000s"}]}',
+    ),
 }
 HTTP_TELLING = {
     "get": ("GET", KEY),
@@ -121,11 +131,13 @@ HTTP_TELLING = {
 
 # ---- one client ---------------------------------------------------------------------------------
 
+
 def in_a_multi(*commands):
     def send(cluster):
         for node in cluster.running():
             queued = [("MULTI",), *commands, ("EXEC",)]
             resp(node, *queued, lines=len(queued))
+
     return send
 
 
@@ -133,6 +145,7 @@ def in_a_txn(*operations):
     def send(cluster):
         for node in cluster.running():
             post(node, "/v1/kv:txn", json.dumps({"then": list(operations)}))
+
     return send
 
 
@@ -152,6 +165,7 @@ HTTP_APPENDS = [{"op": "append", "key": "{t}small", "value": "x"}] * 1000
 
 def pipelined(words):
     """One connection per node sends the command repeatedly, without waiting for responses."""
+
     def send(cluster):
         links = [connect(node) for node in cluster.running()]
         for link in links:
@@ -162,11 +176,13 @@ def pipelined(words):
                 received += link.recv(1 << 16)
             assert b"-" not in received, received[:200]
             link.close()
+
     return send
 
 
 def unread(open_link, message):
     """One connection per node requests much data, and never reads the responses."""
+
     def send(cluster):
         links = [open_link(node) for node in cluster.running()]
         for link in links:
@@ -174,27 +190,39 @@ def unread(open_link, message):
         time.sleep(SECONDS)
         for link in links:
             link.close()
+
     return send
 
 
 def cached(region, *settings):
     """A short request that reads one value many times."""
+
     def send(cluster):
         node = cluster.running()[0]
-        assert resp(node, ("CACHE.CONFIGURE", region, *settings),
-                    ("CACHE.PUT", region, "{t}big", "x" * BIG), lines=2) == b"+OK\r\n" * 2
+        assert (
+            resp(
+                node,
+                ("CACHE.CONFIGURE", region, *settings),
+                ("CACHE.PUT", region, "{t}big", "x" * BIG),
+                lines=2,
+            )
+            == b"+OK\r\n" * 2
+        )
         keys = json.dumps({"keys": ["{t}big"] * 10_000})
         for node in cluster.running():
             assert b" 413 " in post(node, f"/v1/caches/{region}/get_many", keys)[:20]
+
     return send
 
 
 def hashed(*words):
     """A short request that reads one hash field many times."""
+
     def send(cluster):
         resp(cluster.running()[0], ("HSET", "{t}hash", "f", "x" * (BIG // 9)))
         for node in cluster.running():
             assert b"-TOOLARGE" in resp(node, words)
+
     return send
 
 
@@ -202,11 +230,14 @@ def compared(cluster):
     """A pattern that matches partially at every offset of a long name."""
     resp(cluster.running()[0], ("HSET", "{t}names", "a" * (BIG // 9), ""))
     for node in cluster.running():
-        assert resp(node, ("HSCAN", "{t}names", "0", "MATCH", "*" + "a" * 250 + "b"), lines=4) \
+        assert (
+            resp(node, ("HSCAN", "{t}names", "0", "MATCH", "*" + "a" * 250 + "b"), lines=4)
             == b"*2\r\n$1\r\n0\r\n*0\r\n"
+        )
 
 
 # ---- many clients --------------------------------------------------------------------------------
+
 
 class Asker:
     """One of many ordinary clients. Its request may be rejected, but must have a known outcome."""
@@ -224,19 +255,21 @@ class Asker:
         except ConnectionResetError:
             self.link.close()
             return True
-        self.head += bytes(buffer[:min(size, 1024 - len(self.head))])
+        self.head += bytes(buffer[: min(size, 1024 - len(self.head))])
         if size > 0:
             return False
         self.link.close()
         assert self.head, "the node hung up"
-        assert not self.head.startswith((b"-UNKNOWN", b"-ERR", b"HTTP/1.1 4")) or \
-            self.head.startswith(b"HTTP/1.1 429"), self.head
+        assert not self.head.startswith(
+            (b"-UNKNOWN", b"-ERR", b"HTTP/1.1 4")
+        ) or self.head.startswith(b"HTTP/1.1 429"), self.head
         assert b"unknown_outcome" not in self.head, self.head
         return True
 
 
 def crowd(open_link, message, clients=30, rounds=2):
     """Many clients per node send the message, and repeat it as soon as they have a response."""
+
     def send(cluster):
         buffer = bytearray(1 << 20)
         left = [node for node in cluster.running() for _ in range(clients)] * rounds
@@ -255,6 +288,7 @@ def crowd(open_link, message, clients=30, rounds=2):
                     if key.data.take(buffer):
                         selector.unregister(descriptor)
                         busy -= 1
+
     return send
 
 
@@ -268,8 +302,10 @@ def http_crowd(method, path, body=b""):
 
 # ---- clients that are notified ------------------------------------------------------------------
 
+
 def watched(open_watch):
     """A hundred idle watchers of a key that changes twice."""
+
     def send(cluster):
         node = cluster.running()[0]
         links = [open_watch(node) for _ in range(100)]
@@ -279,6 +315,7 @@ def watched(open_watch):
         time.sleep(SECONDS)
         for link in links:
             link.close()
+
     return send
 
 
@@ -296,6 +333,7 @@ def watch_resp(node):
 
 # ---- decompression and parsing -------------------------------------------------------------------
 
+
 def zeros(path, name):
     def send(cluster):
         body = '{"' + name + '":[' + "0," * ((15 << 20) // 2) + "0]}"
@@ -307,10 +345,12 @@ def zeros(path, name):
             for link in links:
                 assert b" 413 " in link.recv(1 << 16)[:20]
                 link.close()
+
     return send
 
 
 # ---- tasks --------------------------------------------------------------------------------------
+
 
 def submit(client, run, tasks):
     answer = client.post(f"/v1/runs/{run}/tasks", {"tasks": tasks})
@@ -370,8 +410,10 @@ KINDS = {
     "pipelined copies": {name: pipelined(words) for name, words in COPYING.items()},
     "unread values": {
         **{name: unread(connect, command(*words)) for name, words in TELLING.items()},
-        **{f"{name} by HTTP": unread(connect_http, request(*parts))
-           for name, parts in HTTP_TELLING.items()},
+        **{
+            f"{name} by HTTP": unread(connect_http, request(*parts))
+            for name, parts in HTTP_TELLING.items()
+        },
     },
     "copies by a crowd": {
         **{name: redis_crowd(words) for name, words in COPYING.items()},
@@ -386,8 +428,7 @@ KINDS = {
         **{name: redis_crowd(words) for name, words in TELLING.items()},
         **{f"{name} by HTTP": http_crowd(*parts) for name, parts in HTTP_TELLING.items()},
     },
-    "caches": {"with a log": cached("logged"),
-               "without a log": cached("plain", "BACKING", "none")},
+    "caches": {"with a log": cached("logged"), "without a log": cached("plain", "BACKING", "none")},
     "hashes": {
         "HMGET": hashed("HMGET", "{t}hash", *FIELDS),
         "HRANDFIELD": hashed("HRANDFIELD", "{t}hash", "-10000", "WITHVALUES"),
@@ -396,8 +437,11 @@ KINDS = {
     },
     "watchers": {"by HTTP": watched(watch_lines), "by RESP": watched(watch_resp)},
     "JSON": {"many keys": zeros("/v1/kv:get_many", "keys"), "a txn": zeros("/v1/kv:txn", "then")},
-    "tasks": {"idle workers": idle_workers, "tasks that wait for many": many_followers,
-              "cancelled runs": cancelled_runs},
+    "tasks": {
+        "idle workers": idle_workers,
+        "tasks that wait for many": many_followers,
+        "cancelled runs": cancelled_runs,
+    },
 }
 
 
@@ -461,8 +505,9 @@ FEW = {
     "pipelined copies": KINDS["pipelined copies"]["EXPIRE"],
     "unread values": KINDS["unread values"]["GET"],
     "copies by a crowd": crowd(connect, command(*COPYING["COPY"]) + command("QUIT"), 5),
-    "values of a crowd": crowd(connect_http,
-                               request("PUT", KEY, b"x" * BIG, ["Connection: close"]), 5),
+    "values of a crowd": crowd(
+        connect_http, request("PUT", KEY, b"x" * BIG, ["Connection: close"]), 5
+    ),
     "values to a crowd": crowd(connect, command(*TELLING["GET"]) + command("QUIT"), 5),
     "caches": KINDS["caches"]["with a log"],
     "hashes": KINDS["hashes"]["HMGET"],
@@ -483,8 +528,10 @@ def test_a_node_survives_an_expensive_request_with_bounded_memory(directory, kin
 
 
 @pytest.mark.unsanitized
-@pytest.mark.parametrize("words", [
-    ("KV.GET", "big"), pytest.param(("LRANGE", "list", "0", "-1"), marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "words",
+    [("KV.GET", "big"), pytest.param(("LRANGE", "list", "0", "-1"), marks=pytest.mark.soak)],
+)
 def test_memory_stays_bounded_when_many_clients_do_not_read_their_responses(directory, words):
     with Cluster(directory, count=1) as made, contextlib.ExitStack() as stack:
         node = made.start().nodes[1]
@@ -500,6 +547,7 @@ def test_memory_stays_bounded_when_many_clients_do_not_read_their_responses(dire
                     link.sendall(command(*words) * 10)
             time.sleep(6)
             return "" if most_resident(node) > 256 << 20 else "below the limit"
+
         made.wait(flood)
         # The limit is 256 MiB, and the buffers have spare capacity.
         assert most_resident(node) - before < 700 << 20

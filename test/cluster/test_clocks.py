@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nodes that start with wrong clocks: no request is applied twice, and keys expire on time."""
+
 import contextlib
 import time
 
@@ -22,6 +23,7 @@ def start(directory, keep):
         made.append(cluster)
         shim = build(directory)
         return cluster, {n.number: Machine(n, shim) for n in cluster.nodes.values()}
+
     yield make
     for cluster in made:
         keep(cluster)
@@ -34,18 +36,26 @@ def repeat_all(node, keys):
     client = node.client(30)
     for i in range(keys):
         key = {"Idempotency-Key": f"key-{i}"}
-        for path, headers in ((f"/v1/kv/count-{i}/increment", key),
-                              (f"/v1/queues/jobs-{i}/messages", key),
-                              (f"/v1/queues/named-{i}/messages?id=named", {})):
+        for path, headers in (
+            (f"/v1/kv/count-{i}/increment", key),
+            (f"/v1/queues/jobs-{i}/messages", key),
+            (f"/v1/queues/named-{i}/messages?id=named", {}),
+        ):
             answer = client.call("POST", path, "" if "increment" in path else "work", headers)
             assert answer.ok, answer
     with redis.Redis(port=node.resp) as resp:
         for i in range(keys):
             resp.execute_command("ONCE", f"once-{i}", "INCR", f"resp-{i}")
-    counts = [int(client.get(f"/v1/kv/{name}-{i}").body)
-              for name in ("count", "resp") for i in range(keys)]
-    waiting = [client.get(f"/v1/queues/{name}-{i}").json()["waiting"]
-               for name in ("jobs", "named") for i in range(keys)]
+    counts = [
+        int(client.get(f"/v1/kv/{name}-{i}").body)
+        for name in ("count", "resp")
+        for i in range(keys)
+    ]
+    waiting = [
+        client.get(f"/v1/queues/{name}-{i}").json()["waiting"]
+        for name in ("jobs", "named")
+        for i in range(keys)
+    ]
     client.close()
     return counts + waiting
 

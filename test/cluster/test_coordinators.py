@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """One test for each common bug of replicated task coordinators."""
+
 import pytest
 
 from client import Lost, NotSent
@@ -15,7 +16,7 @@ def names_at(node):
     try:
         answer = client.get("/v1/runs/r/tasks?limit=10000&consistency=eventual")
         return [task["name"] for task in answer.json()["tasks"]] if answer.ok else []
-    except (NotSent, Lost):
+    except NotSent, Lost:
         return []
     finally:
         client.close()
@@ -88,11 +89,14 @@ def test_only_the_result_of_the_newest_attempt_of_a_task_is_recorded(steady):
         attempts.append(taken["tasks"][0]["attempt"])
         if name == "first":
             assert client.call("DELETE", "/v1/workers/first").ok
-    fates = [client.post("/v1/attempts/report", {"results": [
-        {"attempt": attempt, "verdict": verdict}]}).json()["fates"][0]
-        for attempt, verdict in zip(attempts, ("failed", "passed"))]
+    fates = [
+        client.post(
+            "/v1/attempts/report", {"results": [{"attempt": attempt, "verdict": verdict}]}
+        ).json()["fates"][0]
+        for attempt, verdict in zip(attempts, ("failed", "passed"))
+    ]
     assert fates == ["superseded", "counted"]
-    task, = client.get("/v1/runs/r/tasks").json()["tasks"]
+    (task,) = client.get("/v1/runs/r/tasks").json()["tasks"]
     assert (task["verdict"], task["tries"]) == ("passed", 2)
     client.close()
 
@@ -107,11 +111,19 @@ def test_no_node_shows_uncommitted_tasks(cluster):
             victim.kill()
             victim.start()
             client = cluster.running()[0].client(30)
-        client.insist("POST", "/v1/runs/r/tasks", f'{{"first": {number + 1}, "tasks": '
-                      f'[{{"name": "t{number}"}}]}}')
+        client.insist(
+            "POST",
+            "/v1/runs/r/tasks",
+            f'{{"first": {number + 1}, "tasks": [{{"name": "t{number}"}}]}}',
+        )
         lists = [names_at(node) for node in cluster.running()]
         longest = max(lists, key=len)
-        assert all(names == longest[:len(names)] for names in lists), lists
+        assert all(names == longest[: len(names)] for names in lists), lists
     client.close()
-    cluster.wait(lambda: "" if {len(names_at(node)) for node in cluster.running()} == {60}
-                 else "a node is behind")
+    cluster.wait(
+        lambda: (
+            ""
+            if {len(names_at(node)) for node in cluster.running()} == {60}
+            else "a node is behind"
+        )
+    )

@@ -2,6 +2,7 @@
 """Requests that are cheap by themselves, but meet the state that thousands of other requests have
 built up. Each scenario once took time or memory in proportion to the product of two large numbers.
 test/redis/test_redis_attacks.py has the same for single Redis commands."""
+
 import collections
 import concurrent.futures
 import contextlib
@@ -47,15 +48,24 @@ class Api:
         return json.loads(text)
 
     def acquire(self, owner, *locks, status=200):
-        return self.call("POST", "locks:acquire", status, owner=owner, locks=locks, lease="1h",
-                         wait="1h", background=True)
+        return self.call(
+            "POST",
+            "locks:acquire",
+            status,
+            owner=owner,
+            locks=locks,
+            lease="1h",
+            wait="1h",
+            background=True,
+        )
 
     def at_once(self, count, path, **body):
         """Sends the request on many connections, so that the commands share a log entry. A "#" in
         the body becomes the connection's number. Counts the errors or reasons of the responses."""
         with contextlib.ExitStack() as stack:
-            links = [stack.enter_context(contextlib.closing(Api(self.node).link))
-                     for _ in range(count)]
+            links = [
+                stack.enter_context(contextlib.closing(Api(self.node).link)) for _ in range(count)
+            ]
             for number, link in enumerate(links):
                 text = json.dumps(body).replace("#", str(number)).encode()
                 link.request("POST", f"/v1/{path}", text[:-1], {"Content-Length": len(text)})
@@ -99,8 +109,9 @@ def hundreds_of_long_deadlock_checks_at_once(api):
     semaphores = crowd_semaphores(api, 2_000)
     api.acquire("other", exclusive("z"), *semaphores[:63])
     yield
-    assert api.at_once(500, "locks:acquire", owner="attacker", locks=semaphores[:1],
-                       wait="1h").keys() == {"deadlock", "overloaded"}
+    assert api.at_once(
+        500, "locks:acquire", owner="attacker", locks=semaphores[:1], wait="1h"
+    ).keys() == {"deadlock", "overloaded"}
 
 
 @scenario
@@ -128,7 +139,9 @@ def thousands_of_producers_on_a_queue_that_cannot_evict(api):
         api.call("POST", "queues/q/consume", limit=1_000, lease="1h")
     yield
     assert api.at_once(8_000, "queues/q/produce", messages=[{"body": "m"}]).keys() == {
-        "resource_exhausted", "overloaded"}
+        "resource_exhausted",
+        "overloaded",
+    }
 
 
 @scenario
@@ -154,8 +167,11 @@ def a_deadlock_search_along_a_long_queue(api):
 def a_release_that_grants_half_a_million_locks(api):
     api.acquire("holder", exclusive("g0"), exclusive("g1"))
     for number in range(8_000):
-        api.acquire(f"waiter{number}", shared(f"g{number % 2}"),
-                    *(shared(f"{number}-{more}") for more in range(63)))
+        api.acquire(
+            f"waiter{number}",
+            shared(f"g{number % 2}"),
+            *(shared(f"{number}-{more}") for more in range(63)),
+        )
     yield
     api.call("DELETE", "lock-owners/holder")
     assert api.call("GET", "locks:stats")["holds"] == 8_000 * 64
@@ -165,9 +181,12 @@ def a_release_that_grants_half_a_million_locks(api):
 def waiters_for_more_locks_than_a_group_can_hold(api):
     api.acquire("holder", *(exclusive(f"g{number}") for number in range(4)))
     for number in range(15_625):
-        api.acquire(f"waiter{number}", shared(f"g{number % 4}"),
-                    *(shared(f"{number}-{more}") for more in range(63)),
-                    status=200 if number < 15_624 else 507)
+        api.acquire(
+            f"waiter{number}",
+            shared(f"g{number % 4}"),
+            *(shared(f"{number}-{more}") for more in range(63)),
+            status=200 if number < 15_624 else 507,
+        )
     yield
     api.call("DELETE", "lock-owners/holder")
 
@@ -189,20 +208,35 @@ def a_batch_that_must_first_remove_a_million_expired_keys(api):
     api.call("POST", "keyspaces", name="q", keys_max=10_000_000)
     deadline = time.time() + 30
     for first in range(0, 1_500_000, 10_000):
-        api.call("POST", "kv:put_many?keyspace=q", items=[
-            {"key": f"k{first + more}", "value": "v", "expires_at_ms": int(deadline * 1_000)}
-            for more in range(10_000)])
+        api.call(
+            "POST",
+            "kv:put_many?keyspace=q",
+            items=[
+                {"key": f"k{first + more}", "value": "v", "expires_at_ms": int(deadline * 1_000)}
+                for more in range(10_000)
+            ],
+        )
     time.sleep(deadline - time.time())
     yield
-    api.call("POST", "kv:put_many?keyspace=q",
-             items=[{"key": f"new{number}", "value": "v"} for number in range(10_000)])
+    api.call(
+        "POST",
+        "kv:put_many?keyspace=q",
+        items=[{"key": f"new{number}", "value": "v"} for number in range(10_000)],
+    )
 
 
 @scenario
 def listing_jobs_with_the_largest_metrics(api):
     def complete(job, name, status):
-        api.call("POST", "stream-workers/w/complete", status, job=job["job"], token=job["token"],
-                 number=1, sources=[{"name": name, "rows": 0}] * 8)
+        api.call(
+            "POST",
+            "stream-workers/w/complete",
+            status,
+            job=job["job"],
+            token=job["token"],
+            number=1,
+            sources=[{"name": name, "rows": 0}] * 8,
+        )
 
     for number in range(1_000):
         api.call("POST", f"jobs/j{number}/submit", script="x")
@@ -239,8 +273,10 @@ def a_thousand_clients_that_queue_for_the_same_locks(api):
 def blocked_pops_on_thousands_of_keys_that_time_out_together(api):
     request = encoded([[b"blpop", *(b"%d" % number for number in range(30_000)), b"3"]])
     with contextlib.ExitStack() as stack:
-        links = [stack.enter_context(socket.create_connection(("127.0.0.1", api.node.resp)))
-                 for _ in range(100)]
+        links = [
+            stack.enter_context(socket.create_connection(("127.0.0.1", api.node.resp)))
+            for _ in range(100)
+        ]
         for link in links:
             link.sendall(request[:-1])
         wait_until_read(api.node.resp)
@@ -254,10 +290,15 @@ def blocked_pops_on_thousands_of_keys_that_time_out_together(api):
 @scenario
 def a_worker_that_fits_only_the_last_of_many_runs(api):
     for number in range(20_000):
-        api.call("POST", f"runs/r{number}/tasks", priority=9,
-                 tasks=[{"name": "t", "labels": ["nobody"]}])
-    api.call("POST", "runs/last/tasks", priority=0,
-             tasks=[{"name": f"t{number}", "family": f"f{number}"} for number in range(1_000)])
+        api.call(
+            "POST", f"runs/r{number}/tasks", priority=9, tasks=[{"name": "t", "labels": ["nobody"]}]
+        )
+    api.call(
+        "POST",
+        "runs/last/tasks",
+        priority=0,
+        tasks=[{"name": f"t{number}", "family": f"f{number}"} for number in range(1_000)],
+    )
     instance = api.call("PUT", "workers/w", cpu=100)["instance"]
     yield
     assert len(api.call("POST", "workers/w/take", instance=instance, limit=20)["tasks"]) == 20
@@ -266,18 +307,26 @@ def a_worker_that_fits_only_the_last_of_many_runs(api):
 @scenario
 def workers_that_take_a_thousand_tasks_behind_the_largest_number_of_runs(api):
     for number in range(99_000):
-        api.call("POST", f"runs/r{number}/tasks", priority=9,
-                 tasks=[{"name": "t", "labels": ["nobody"]}])
+        api.call(
+            "POST", f"runs/r{number}/tasks", priority=9, tasks=[{"name": "t", "labels": ["nobody"]}]
+        )
     instance = api.call("PUT", "workers/w", cpu=1_000)["instance"]
     with contextlib.ExitStack() as stack:
         for number in range(200):
             idle = api.call("PUT", f"workers/idle{number}", cpu=1)
             link = stack.enter_context(contextlib.closing(Api(api.node).link))
-            link.request("POST", f"/v1/workers/idle{number}/take",
-                         json.dumps({"instance": idle["instance"], "wait": "60s"}))
+            link.request(
+                "POST",
+                f"/v1/workers/idle{number}/take",
+                json.dumps({"instance": idle["instance"], "wait": "60s"}),
+            )
         yield
-        api.call("POST", "runs/last/tasks", priority=0,
-                 tasks=[{"name": f"t{number}"} for number in range(1_000)])
+        api.call(
+            "POST",
+            "runs/last/tasks",
+            priority=0,
+            tasks=[{"name": f"t{number}"} for number in range(1_000)],
+        )
         assert api.call("POST", "workers/w/take", instance=instance, limit=1_000)["tasks"]
 
 
@@ -291,9 +340,14 @@ def idle_workers_that_almost_fit_the_largest_requirements(api):
             link = stack.enter_context(contextlib.closing(Api(api.node).link))
             link.request("POST", f"/v1/workers/idle{number}/take", json.dumps({"wait": "60s"}))
         yield
-        api.call("POST", "runs/r/tasks", tasks=[
-            {"name": "t", "slots": slots, "labels": [*names[1:], f"missing{number}"]}
-            for number in range(200)])
+        api.call(
+            "POST",
+            "runs/r/tasks",
+            tasks=[
+                {"name": "t", "slots": slots, "labels": [*names[1:], f"missing{number}"]}
+                for number in range(200)
+            ],
+        )
         api.call("POST", "runs/r/tasks", tasks=[{"name": "t", "labels": ["idle99"]}])
         assert len(json.load(link.getresponse())["tasks"]) == 1
 
@@ -316,8 +370,9 @@ def thousands_of_expired_keys_with_the_same_unique_value(api):
     for number in range(16):
         api.call("POST", "kv:create_index", index=f"i{number}", field="f", unique=True)
     yield
-    assert api.at_once(6_000, "kv:put_many", items=[
-        {"key": "k#", "value": '{"f":1}', "expires_at_ms": 1}]).keys() == {None, "overloaded"}
+    assert api.at_once(
+        6_000, "kv:put_many", items=[{"key": "k#", "value": '{"f":1}', "expires_at_ms": 1}]
+    ).keys() == {None, "overloaded"}
 
 
 @scenario
@@ -338,8 +393,11 @@ def deleting_long_keys_from_all_indexes(api):
     for number in range(16):
         api.call("POST", "kv:create_index", index=f"i{number}", field="f")
     for first in range(0, 8_000, 100):
-        api.call("POST", "kv:put_many", items=[
-            {"key": f"{first + more:04000}", "value": '{"f":1}'} for more in range(100)])
+        api.call(
+            "POST",
+            "kv:put_many",
+            items=[{"key": f"{first + more:04000}", "value": '{"f":1}'} for more in range(100)],
+        )
     yield
     assert redis.Redis(port=api.node.resp).flushall()
 
@@ -349,8 +407,11 @@ def removing_a_worker_to_which_many_short_tasks_were_pushed(api):
     api.call("PUT", "workers/w", cpu=1, lease="1h")
     api.call("POST", "workers/w/take", push=True, limit=0)
     for _ in range(300):
-        api.call("POST", "runs/r/tasks",
-                 tasks=[{"name": "t", "family": "f", "cpu": 0, "expected": "1ms"}] * 1_000)
+        api.call(
+            "POST",
+            "runs/r/tasks",
+            tasks=[{"name": "t", "family": "f", "cpu": 0, "expected": "1ms"}] * 1_000,
+        )
     yield
     api.call("DELETE", "workers/w")
 
@@ -373,8 +434,11 @@ def cancelling_tasks_on_which_many_others_depend(api):
     first = list(range(1, 1_001))
     api.call("POST", "runs/r/tasks", tasks=[{"name": f"t{number}"} for number in first])
     for part in range(100):
-        api.call("POST", "runs/r/tasks",
-                 tasks=[{"name": f"{part}-{number}", "after": first} for number in range(100)])
+        api.call(
+            "POST",
+            "runs/r/tasks",
+            tasks=[{"name": f"{part}-{number}", "after": first} for number in range(100)],
+        )
     yield
     api.call("POST", "runs/r/cancel", tasks=first)
 
@@ -387,8 +451,17 @@ def thousands_of_cache_writes_that_are_saved_later(api):
     yield
     keys = [*range(1, 5_000), *[0] * 5_000]
     with socket.create_connection(("127.0.0.1", api.node.resp)) as link:
-        link.sendall(encoded([[b"cache.putmany", b"r",
-                               *(word for key in keys for word in (b"{t}%d" % key, b"v"))]]))
+        link.sendall(
+            encoded(
+                [
+                    [
+                        b"cache.putmany",
+                        b"r",
+                        *(word for key in keys for word in (b"{t}%d" % key, b"v")),
+                    ]
+                ]
+            )
+        )
         time.sleep(2)
 
 
@@ -455,13 +528,26 @@ def test_a_node_stays_responsive_in_each_high_load_scenario(directory, keep, nam
         print(f"\n{name}: {seconds:.2f} s, blocked for {blocked:.3f} s, {extra >> 20} MiB more")
         keep(cluster)
     assert IS_SANITIZED or (
-        blocked < BLOCKED_SECONDS_MAX and seconds < SECONDS_MAX and extra < EXTRA_BYTES_MAX)
+        blocked < BLOCKED_SECONDS_MAX and seconds < SECONDS_MAX and extra < EXTRA_BYTES_MAX
+    )
 
 
 @pytest.mark.unsanitized
-@pytest.mark.parametrize("command", ["exists #", "del #", "mget #", "sadd set #", "mset #",
-                                     "eval return 200000 #", "multi;exists #;exec", "blpop # 0.01",
-                                     "once id del #", "unknown #"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "exists #",
+        "del #",
+        "mget #",
+        "sadd set #",
+        "mset #",
+        "eval return 200000 #",
+        "multi;exists #;exec",
+        "blpop # 0.01",
+        "once id del #",
+        "unknown #",
+    ],
+)
 def test_an_idle_connection_keeps_no_memory_of_its_largest_command(directory, keep, command):
     """A "#" stands for 200,000 arguments. Thousands of connections would multiply what is kept."""
     commands = [each.replace("#", "key " * 200_000).encode().split() for each in command.split(";")]

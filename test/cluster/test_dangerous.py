@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A grant can deny dangerous commands, and the audit log records the destructive ones, however
 they are sent."""
+
 import contextlib
 import json
 import socket
@@ -14,8 +15,10 @@ import redis
 from access import ROOT, secured, token_of
 from cluster import BINARY, STEADY, Cluster
 
-LIBRARY = ("#!lua name=any\n"
-           "redis.register_function('run', function(_, all) return redis.call(unpack(all)) end)")
+LIBRARY = (
+    "#!lua name=any\n"
+    "redis.register_function('run', function(_, all) return redis.call(unpack(all)) end)"
+)
 SCRIPT = "return redis.call(unpack(ARGV))"
 FLUSHES = [("FLUSHALL",), ("FLUSHDB",)]
 ON_KEYS = [*FLUSHES, ("KEYS", "*"), ("SORT", "list"), ("SORT_RO", "list")]
@@ -52,8 +55,12 @@ def connect(node, token):
 
 
 def post(node, token, path, body):
-    return httpx.post(f"http://127.0.0.1:{node.http}{path}", json=body, timeout=30,
-                      headers={"Authorization": f"Bearer {token}"})
+    return httpx.post(
+        f"http://127.0.0.1:{node.http}{path}",
+        json=body,
+        timeout=30,
+        headers={"Authorization": f"Bearer {token}"},
+    )
 
 
 def audit_log(node):
@@ -73,10 +80,17 @@ def test_a_denied_command_cannot_be_reached_by_another_route(node):
     client.rpush("list", 1)
     attempts = [(way, words) for way in WAYS.values() for words in ON_KEYS]
     attempts += [(WAYS[name], words) for name in ("plain", "multi") for words in ON_SCRIPTS]
-    attempts += [(WAYS["plain"], words) for words in (
-        ("FLUSHALL", "ASYNC"), ("FLUSHDB", "ASYNC"),
-        ("CACHE.INVALIDATE", "default", "l"), ("KV.TXN", "THEN", 2, "SORT", "list"),
-        ("READ", "EVENTUAL", "SORT_RO", "list"), ("ONCE", "id", "EVAL", SCRIPT, 0, "FLUSHALL"))]
+    attempts += [
+        (WAYS["plain"], words)
+        for words in (
+            ("FLUSHALL", "ASYNC"),
+            ("FLUSHDB", "ASYNC"),
+            ("CACHE.INVALIDATE", "default", "l"),
+            ("KV.TXN", "THEN", 2, "SORT", "list"),
+            ("READ", "EVENTUAL", "SORT_RO", "list"),
+            ("ONCE", "id", "EVAL", SCRIPT, 0, "FLUSHALL"),
+        )
+    ]
     for way, words in attempts:
         with pytest.raises(redis.ResponseError, match="no permissions|can't run|may not"):
             way(client, words)
@@ -91,9 +105,15 @@ def test_a_denied_command_cannot_be_reached_by_another_route(node):
 @pytest.mark.parametrize("mode", ["SYNC", "ASYNC"])
 def test_a_flush_needs_the_right_to_write_every_key(node, command, mode):
     writer, partial = (
-        redis.Redis(port=node.resp, socket_timeout=30, password=token_of(
-            node, f"{command}-{mode}-{prefix}".lower(), "--grant", f"writer:kv:{prefix}"))
-        for prefix in ("", "a"))
+        redis.Redis(
+            port=node.resp,
+            socket_timeout=30,
+            password=token_of(
+                node, f"{command}-{mode}-{prefix}".lower(), "--grant", f"writer:kv:{prefix}"
+            ),
+        )
+        for prefix in ("", "a")
+    )
     writer.set("a", 1)
     with pytest.raises(redis.exceptions.NoPermissionError):
         partial.execute_command(command, mode)
@@ -103,13 +123,18 @@ def test_a_flush_needs_the_right_to_write_every_key(node, command, mode):
 
 
 def test_another_grant_does_not_override_a_denial(node):
-    grants = [{"rights": ["read", "write"]},
-              {"service": "kv", "prefix": "a", "rights": ["read"], "deny": ["dangerous"]}]
+    grants = [
+        {"rights": ["read", "write"]},
+        {"service": "kv", "prefix": "a", "rights": ["read"], "deny": ["dangerous"]},
+    ]
     token = post(node, ROOT, "/access/tokens", {"name": "mixed", "grants": grants}).json()["token"]
     with pytest.raises(redis.exceptions.NoPermissionError):
         connect(node, token).flushall()
-    listed = httpx.get(f"http://127.0.0.1:{node.http}/access/tokens", timeout=30,
-                       headers={"Authorization": f"Bearer {ROOT}"}).json()["tokens"]
+    listed = httpx.get(
+        f"http://127.0.0.1:{node.http}/access/tokens",
+        timeout=30,
+        headers={"Authorization": f"Bearer {ROOT}"},
+    ).json()["tokens"]
     assert next(each for each in listed if each["name"] == "mixed")["grants"][1] == grants[1]
 
 
@@ -130,7 +155,9 @@ def test_the_equivalents_of_a_flush_are_audited(node):
     client.execute_command("CACHE.INVALIDATE", "default", "l")
     client.function_flush()
     assert audited(node, "other") == [f"POST {path}" for path in ROUTES] + [
-        "resp cache.invalidate default", "resp function|flush default"]
+        "resp cache.invalidate default",
+        "resp function|flush default",
+    ]
 
 
 def test_the_audit_log_omits_the_old_database_after_select_in_a_transaction(node):
@@ -143,8 +170,15 @@ def test_the_audit_log_omits_the_old_database_after_select_in_a_transaction(node
 def test_every_denial_is_audited(node):
     token = token_of(node, "narrow", "--grant", "writer:kv:mine:")
     client = redis.Redis(port=node.resp, password=token, socket_timeout=30)
-    denied = [("GET", "a"), ("KEYS", "*"), ("SCAN", 0), ("DBSIZE",), ("KV.SCAN",),
-              ("CACHE.INVALIDATE", "default", "a"), ("EVAL", SCRIPT, 0, "GET", "a")]
+    denied = [
+        ("GET", "a"),
+        ("KEYS", "*"),
+        ("SCAN", 0),
+        ("DBSIZE",),
+        ("KV.SCAN",),
+        ("CACHE.INVALIDATE", "default", "a"),
+        ("EVAL", SCRIPT, 0, "GET", "a"),
+    ]
     for words in denied:
         with pytest.raises(redis.ResponseError):
             client.execute_command(*words)
@@ -158,8 +192,9 @@ def test_a_denial_that_a_script_catches_is_audited(node):
     client = redis.Redis(port=node.resp, password=token, socket_timeout=30)
     client.eval("redis.pcall('get', 'a') redis.pcall('get', 'mine:a')", 0)
     client.execute_command("KV.TXN", "THEN", 4, "EVAL", "redis.pcall('del', 'a')", 1, "mine:a")
-    assert audited(node, "probes", "403") == [f"resp {name} default in a script"
-                                              for name in ("get", "del")]
+    assert audited(node, "probes", "403") == [
+        f"resp {name} default in a script" for name in ("get", "del")
+    ]
 
 
 def test_the_queued_scripts_of_a_deleted_user_do_not_run(node):
@@ -189,8 +224,11 @@ def test_a_flood_of_requests_neither_fills_the_audit_log_nor_hides_a_flush(tmp_p
         for number in range(5_000):
             batch.execute_command("CACHE.INVALIDATE", number, "prefix")
         batch.flushall().execute(raise_on_error=False)
-        lines = [line["action"] for line in map(json.loads, audit_log(node).splitlines())
-                 if line["outcome"] == "requested"]
+        lines = [
+            line["action"]
+            for line in map(json.loads, audit_log(node).splitlines())
+            if line["outcome"] == "requested"
+        ]
         assert 1_000 < len(lines) < 1_200 and lines[-1].startswith("resp flushall")
 
 
@@ -204,8 +242,13 @@ def test_rejected_requests_cannot_push_a_change_out_of_a_small_audit_log(tmp_pat
         changes = (node.data / "audit.log").read_text()
         assert "POST /access/tokens" in changes
         reader = redis.Redis(port=node.resp, password=token, socket_timeout=60)
-        for words in (["FLUSHALL"], ["FUNCTION", "FLUSH"], ["QUEUE.DROP", "q"],
-                      ["CACHE.INVALIDATE", "default", "l"], ["KV.DROPINDEX", "i"]):
+        for words in (
+            ["FLUSHALL"],
+            ["FUNCTION", "FLUSH"],
+            ["QUEUE.DROP", "q"],
+            ["CACHE.INVALIDATE", "default", "l"],
+            ["KV.DROPINDEX", "i"],
+        ):
             with pytest.raises(redis.exceptions.NoPermissionError):
                 reader.execute_command(*words)
         for path, body in ROUTES.items():
@@ -217,14 +260,22 @@ def test_rejected_requests_cannot_push_a_change_out_of_a_small_audit_log(tmp_pat
 
         root = node.client(30)
         for number in range(1_000):
-            root.post(f"/v1/queues/{number}{'x' * 1_000}/redrive",
-                      headers={"Authorization": f"Bearer {ROOT}"})
+            root.post(
+                f"/v1/queues/{number}{'x' * 1_000}/redrive",
+                headers={"Authorization": f"Bearer {ROOT}"},
+            )
         root.close()
         assert sum(path.stat().st_size for path in node.data.glob("audit*.log")) <= 1 << 20
 
         def verify():
-            return subprocess.run([BINARY, "audit", "verify", node.data], capture_output=True,
-                                  text=True, timeout=60, check=False)
+            return subprocess.run(
+                [BINARY, "audit", "verify", node.data],
+                capture_output=True,
+                text=True,
+                timeout=60,
+                check=False,
+            )
+
         node.stop()
         assert verify().returncode == 0 and "lines 1 to" not in verify().stdout
         rejected = node.data / "audit_rejected.log"
@@ -251,7 +302,8 @@ def test_a_script_whose_reply_is_lost_is_audited(tmp_path):
         with pytest.raises(redis.ConnectionError):
             client.eval(SCRIPT, 0, "FLUSHALL")
         assert audited(pair.nodes[1], "root") == [
-            "resp a script in default with an unknown outcome"]
+            "resp a script in default with an unknown outcome"
+        ]
 
 
 def test_administration_is_audited(node):

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Clients cannot take the file descriptors that a node needs. A node that runs out all the same
 waits until one is free."""
+
 import concurrent.futures
 import contextlib
 import os
@@ -16,8 +17,11 @@ from cluster import BINARY, STOP_WITHIN, Cluster
 from usage import cpu_seconds
 
 LIMIT = 512
-SMALL_FILES = {"storage.segment_bytes": "1MiB", "storage.snapshot_log_bytes": "1MiB",
-               "storage.snapshot_state_percent": 0}
+SMALL_FILES = {
+    "storage.segment_bytes": "1MiB",
+    "storage.snapshot_log_bytes": "1MiB",
+    "storage.snapshot_state_percent": 0,
+}
 VALUE = os.urandom(256 * 1024)
 KEYS = [f"{{one}}{number}" for number in range(16)]
 
@@ -42,8 +46,13 @@ def write_several_segments(client):
 
 def wait_for_snapshot(cluster):
     directory = cluster.nodes[1].data / "snapshots"
-    cluster.wait(lambda: "" if any(not path.suffix for path in directory.iterdir())
-                 else "no snapshot is complete")
+    cluster.wait(
+        lambda: (
+            ""
+            if any(not path.suffix for path in directory.iterdir())
+            else "no snapshot is complete"
+        )
+    )
 
 
 def connect(port):
@@ -60,8 +69,15 @@ def test_a_connection_leak_leaves_descriptors_for_files_and_operators(directory,
     with Cluster(directory, count=1, settings=settings) as cluster, contextlib.ExitStack() as stack:
         node = start_with_limit(cluster, LIMIT)
         wait_for_line(cluster, " ready ")
-        client = stack.enter_context(redis.Redis("127.0.0.1", node.resp, socket_timeout=30,
-                                                 ssl=has_tls, ssl_ca_certs=tmp_path / "ca.pem"))
+        client = stack.enter_context(
+            redis.Redis(
+                "127.0.0.1",
+                node.resp,
+                socket_timeout=30,
+                ssl=has_tls,
+                ssl_ca_certs=tmp_path / "ca.pem",
+            )
+        )
         clients_max = int(client.config_get("maxclients")["maxclients"])
         leaked = [stack.enter_context(connect(node.resp)) for _ in range(LIMIT + 50)]
         if has_tls:  # new connections displace those that have not begun their handshake
@@ -75,14 +91,19 @@ def test_a_connection_leak_leaves_descriptors_for_files_and_operators(directory,
 
         write_several_segments(client)
         wait_for_snapshot(cluster)
-        subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}", *flags],
-                       check=True, timeout=30)
+        subprocess.run(
+            [BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}", *flags],
+            check=True,
+            timeout=30,
+        )
         assert "Too many open files" not in node.log_text()
 
 
 def test_a_leak_at_the_http_port_locks_out_neither_operators_nor_health_checks(directory):
-    with (Cluster(directory, count=1, settings={"http.connections_max": 50}) as cluster,
-          contextlib.ExitStack() as stack):
+    with (
+        Cluster(directory, count=1, settings={"http.connections_max": 50}) as cluster,
+        contextlib.ExitStack() as stack,
+    ):
         node = cluster.start().nodes[1]
         leaked = [stack.enter_context(connect(node.http)) for _ in range(200)]
         assert node.ready() and node.status()
@@ -94,8 +115,10 @@ def test_a_leak_at_the_http_port_locks_out_neither_operators_nor_health_checks(d
 # The sanitizers need descriptors of their own.
 @pytest.mark.unsanitized
 def test_a_node_without_free_descriptors_waits_and_then_recovers(directory):
-    with (concurrent.futures.ThreadPoolExecutor() as pool,
-          Cluster(directory, count=1, settings=SMALL_FILES) as cluster):
+    with (
+        concurrent.futures.ThreadPoolExecutor() as pool,
+        Cluster(directory, count=1, settings=SMALL_FILES) as cluster,
+    ):
         node = cluster.start().nodes[1]
         client = redis.Redis("127.0.0.1", node.resp, socket_timeout=30)
         assert client.set("before", "kept")

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A stopping node gives notice to the Redis clients that have asked for it, and only to them."""
+
 import contextlib
 import shutil
 import signal
@@ -51,8 +52,10 @@ def shared(tmp_path_factory):
 def restarted(cluster, drain_time, balancer=""):
     node = cluster.nodes[3]
     node.kill()
-    node.environment = {"QUORATE_RESP_DRAIN_TIME": drain_time,
-                        "QUORATE_RESP_LOAD_BALANCER": balancer}
+    node.environment = {
+        "QUORATE_RESP_DRAIN_TIME": drain_time,
+        "QUORATE_RESP_LOAD_BALANCER": balancer,
+    }
     node.start()
     cluster.wait_healthy()
     return node
@@ -73,10 +76,12 @@ def test_a_draining_node_reports_404_and_serves_until_a_second_signal(shared):
 @pytest.mark.parametrize("balancer", ["", BALANCER])
 def test_moving_names_only_a_configured_address_and_spares_clients_that_need_one(shared, balancer):
     node = restarted(shared, "10ms", balancer)
-    with (Link(node, ASK + "none") as plain,
-          Link(node, "CLIENT SETINFO LIB-NAME redis-py", ASK + "internal-ip") as python,
-          Link(node, "CLIENT SETINFO LIB-NAME node-redis", ASK + "internal-ip") as javascript,
-          Link(node, ASK + "none", "CLIENT MAINT_NOTIFICATIONS OFF") as other):
+    with (
+        Link(node, ASK + "none") as plain,
+        Link(node, "CLIENT SETINFO LIB-NAME redis-py", ASK + "internal-ip") as python,
+        Link(node, "CLIENT SETINFO LIB-NAME node-redis", ASK + "internal-ip") as javascript,
+        Link(node, ASK + "none", "CLIENT MAINT_NOTIFICATIONS OFF") as other,
+    ):
         node.process.terminate()
         assert plain.read_moving() == (":3", None)
         with pytest.raises(ConnectionRefusedError):
@@ -92,9 +97,12 @@ def test_node_redis_gets_no_moving_while_it_has_state_and_creates_none_afterward
     node = restarted(shared, "10ms", BALANCER)
     states = ["SELECT 3", "KV.USE default", "WATCH a", "MULTI"]
     with contextlib.ExitStack() as stack:
+
         def connect(library, *commands):
             return stack.enter_context(
-                Link(node, f"CLIENT SETINFO LIB-NAME {library}", ASK + "internal-ip", *commands))
+                Link(node, f"CLIENT SETINFO LIB-NAME {library}", ASK + "internal-ip", *commands)
+            )
+
         stateful = [connect("node-redis", state) for state in states]
         subscriber, plain = connect("node-redis"), connect("node-redis(app)")
         assert subscriber.ask("SUBSCRIBE news") == ">3"
@@ -115,8 +123,12 @@ def test_node_redis_gets_no_moving_while_it_has_state_and_creates_none_afterward
 
 def test_moving_waits_for_a_command_in_flight_that_may_create_state(shared):
     node = restarted(shared, "10ms", BALANCER)
-    with (Link(node, ASK + "none") as witness, Link(node, ASK + "none") as selecting,
-          Link(shared.nodes[1]) as busy, Link(shared.nodes[1]) as killer):
+    with (
+        Link(node, ASK + "none") as witness,
+        Link(node, ASK + "none") as selecting,
+        Link(shared.nodes[1]) as busy,
+        Link(shared.nodes[1]) as killer,
+    ):
         busy.socket.sendall(b'EVAL "while true do tostring(1) end" 1 {a}\r\n')
         wait_until_read(shared.nodes[1].resp)
         selecting.socket.sendall(b"MULTI\r\nSELECT 3\r\nINCR {a}in\r\nEXEC\r\n")
@@ -149,8 +161,9 @@ def test_a_node_stops_at_once_if_no_client_asks_or_no_client_could_move(shared):
 def test_a_stopping_process_never_fails_the_check_of_a_sibling_that_may_be_draining(directory):
     with Cluster(directory, settings=STEADY | {"processes": 2}) as cluster:
         start_machines(cluster, 2)
-        node = cluster.nodes[wait_until(
-            lambda: cluster.nodes[1].status(60)["groups"][0].get("leader")) % 1000]
+        node = cluster.nodes[
+            wait_until(lambda: cluster.nodes[1].status(60)["groups"][0].get("leader")) % 1000
+        ]
         for other in set(cluster.nodes.values()) - {node}:
             other.kill()  # so the leader's handover takes a while
         node.process.terminate()
@@ -176,10 +189,16 @@ def test_haproxy_moves_a_sticky_source_off_a_draining_node_and_cuts_no_connectio
 
     def wait_for_haproxy(node, state):
         lines = [f"redis/{name}{node.number} is {state}" for name in ("node", "fixed")]
-        wait_until(lambda: all(line in (nodes.directory / "haproxy.log").read_text()
-                               for line in lines))
-    with nodes, redis.from_url(nodes.url("", ROOT_TOKEN), ssl_ca_certs=nodes.authority,
-                               protocol=3, retry=None) as old:
+        wait_until(
+            lambda: all(line in (nodes.directory / "haproxy.log").read_text() for line in lines)
+        )
+
+    with (
+        nodes,
+        redis.from_url(
+            nodes.url("", ROOT_TOKEN), ssl_ca_certs=nodes.authority, protocol=3, retry=None
+        ) as old,
+    ):
         old.execute_command(*(ASK + "none").split())
         first, connection = node_of(old), old.client_id()
         first.process.terminate()

@@ -2,6 +2,7 @@
 """A node with a nearly full disk refuses only the writes that add data. A node with a full disk
 exits and says why. The others continue, and the node recovers when it is restarted with free
 space."""
+
 import contextlib
 import os
 import pathlib
@@ -41,6 +42,7 @@ def exhaust(cluster, nodes):
     """Writes more than the logs have preallocated, until most nodes with full disks have exited;
     without a majority, nothing is written to the rest. It overwrites a value, which is not
     refused."""
+
     def look():
         if 2 * sum(not node.running for node in nodes) > len(nodes):
             return ""
@@ -48,6 +50,7 @@ def exhaust(cluster, nodes):
             with contextlib.closing(node.client(5)) as client, contextlib.suppress(NotSent, Lost):
                 client.put("/v1/kv/large?timeout=1s", bytes(1 << 20))
         return "they go on with full disks"
+
     cluster.wait(look)
     for node in (each for each in nodes if not each.running):
         assert node.process.returncode == 1, "a failure that a restart may mend"
@@ -78,8 +81,9 @@ def test_a_node_with_a_full_disk_comes_back_when_there_is_room(directory, small_
         keep(cluster)
 
 
-def test_a_cluster_whose_disks_are_all_full_comes_back_when_there_is_room(directory, small_disks,
-                                                                          keep):
+def test_a_cluster_whose_disks_are_all_full_comes_back_when_there_is_room(
+    directory, small_disks, keep
+):
     with small_cluster(directory, dict(enumerate(small_disks, 1))) as cluster:
         start_with_large_value(cluster)
         with Load(cluster) as load:
@@ -129,8 +133,11 @@ def test_nearly_full_disks_refuse_only_writes_that_add_data(directory, small_dis
             client.set(keys[0], os.urandom(32 << 10))
             time.sleep(0.01)
         assert all(len(client.get(key)) == 32 << 10 for key in keys)
-        subprocess.run([BINARY, "backup", f"{directory}/backup.qb", "--node",
-                        f"127.0.0.1:{node.http}"], check=True, timeout=120)
+        subprocess.run(
+            [BINARY, "backup", f"{directory}/backup.qb", "--node", f"127.0.0.1:{node.http}"],
+            check=True,
+            timeout=120,
+        )
         assert sum(client.delete(key) for key in keys) == len(keys)
         cluster.wait(lambda: "growth is still refused" if is_refused(client, "new") else "")
         assert all(each.running for each in cluster.nodes.values())

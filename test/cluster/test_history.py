@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the linearizability checker: it accepts valid histories and rejects invalid ones."""
+
 import random
 
 import pytest
@@ -22,26 +23,53 @@ GOOD = {
     "a read during a write sees the old value": [write("a", 0, 3), read(None, 1, 2)],
     "a read during a write sees the new value": [write("a", 0, 3), read("a", 1, 2)],
     "two writes at once, read in either order": [
-        write("a", 0, 3), write("b", 0, 3), read("a", 4, 5), read("a", 6, 7)],
+        write("a", 0, 3),
+        write("b", 0, 3),
+        read("a", 4, 5),
+        read("a", 6, 7),
+    ],
     "a write without an answer took effect late": [
-        write("a", 0, UNKNOWN), write("b", 1, 2), read("b", 3, 4), read("a", 5, 6)],
+        write("a", 0, UNKNOWN),
+        write("b", 1, 2),
+        read("b", 3, 4),
+        read("a", 5, 6),
+    ],
     "a write without an answer never took effect": [
-        write("b", 0, 1), write("a", 2, UNKNOWN), read("b", 3, 4), read("b", 90, 91)],
+        write("b", 0, 1),
+        write("a", 2, UNKNOWN),
+        read("b", 3, 4),
+        read("b", 90, 91),
+    ],
     "reads that overlap a write flip once": [
-        write("a", 0, 9), read(None, 1, 2), read("a", 3, 4), read("a", 5, 6)],
+        write("a", 0, 9),
+        read(None, 1, 2),
+        read("a", 3, 4),
+        read("a", 5, 6),
+    ],
 }
 BAD = {
     "a write that was acknowledged is lost": [write("a", 0, 1), read(None, 2, 3)],
     "a stale read": [write("a", 0, 1), write("b", 2, 3), read("a", 4, 5)],
-    "the value goes back": [
-        write("a", 0, 9), read("a", 1, 2), read(None, 3, 4)],
+    "the value goes back": [write("a", 0, 9), read("a", 1, 2), read(None, 3, 4)],
     "a value that nobody wrote": [write("a", 0, 1), read("z", 2, 3)],
     "a read of what is written later": [read("a", 0, 1), write("a", 2, 3)],
     "a write without an answer took effect twice": [
-        write("a", 0, UNKNOWN), read("a", 1, 2), write("b", 3, 4), read("b", 5, 6),
-        read("a", 7, 8), write("c", 9, 10), read("c", 11, 12), read("a", 13, 14)],
+        write("a", 0, UNKNOWN),
+        read("a", 1, 2),
+        write("b", 3, 4),
+        read("b", 5, 6),
+        read("a", 7, 8),
+        write("c", 9, 10),
+        read("c", 11, 12),
+        read("a", 13, 14),
+    ],
     "two readers disagree about the order": [
-        write("a", 0, 9), write("b", 0, 9), read("a", 1, 2), read("b", 3, 4), read("a", 5, 6)],
+        write("a", 0, 9),
+        write("b", 0, 9),
+        read("a", 1, 2),
+        read("b", 3, 4),
+        read("a", 5, 6),
+    ],
 }
 
 
@@ -83,8 +111,11 @@ def real_register(seed, count, clients=6):
             operations.append(Operation(client, "write", "k", value, begin, UNKNOWN))
             continue
         state = value if writes else state
-        operations.append(Operation(client, "write" if writes else "read", "k", state, begin,
-                                    UNKNOWN if lost else end))
+        operations.append(
+            Operation(
+                client, "write" if writes else "read", "k", state, begin, UNKNOWN if lost else end
+            )
+        )
     return operations
 
 
@@ -94,5 +125,6 @@ def test_the_checker_accepts_a_valid_history_and_rejects_it_with_a_stale_read_ad
     assert linearizable(operations)
     last = max(o.end for o in operations if o.end != UNKNOWN)
     first = next(o.value for o in operations if o.kind == "write" and o.end != UNKNOWN)
-    assert not linearizable(operations + [write("z", last + 1, last + 2),
-                                          read(first, last + 3, last + 4)])
+    assert not linearizable(
+        operations + [write("z", last + 1, last + 2), read(first, last + 3, last + 4)]
+    )

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Clients on I/O threads: in plaintext without a login, and over TLS after one.
 QUORATE_LOOP_IO_THREADS=2 runs any other test with threads."""
+
 import concurrent.futures
 import contextlib
 import os
@@ -79,9 +80,11 @@ def test_pipelines_stay_in_order_and_use_every_thread(node):
     def count(link):
         key = os.urandom(8)
         for first in range(1, 500, 50):
-            link.expect((array(b"INCR", key) + array(b"GET", key)) * 50,
-                        b"".join(b":%d\r\n" % n + bulk(b"%d" % n)
-                                 for n in range(first, first + 50)))
+            link.expect(
+                (array(b"INCR", key) + array(b"GET", key)) * 50,
+                b"".join(b":%d\r\n" % n + bulk(b"%d" % n) for n in range(first, first + 50)),
+            )
+
     before = thread_times(node)
     with contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor(8) as pool:
         list(pool.map(count, [stack.enter_context(Link(node)) for _ in range(8)]))

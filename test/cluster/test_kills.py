@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """kill -9 under load: no acknowledged write is lost, no read goes back in time, and the cluster
 recovers by itself when the nodes restart."""
+
 import time
 
 import pytest

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A long command is named while it runs. If nodes keep dying in it, they halt its group, and the
 procedures of docs/operations/failures.md get that group running again."""
+
 import concurrent.futures
 import contextlib
 import random
@@ -85,8 +86,13 @@ def links_down(node):
 
 
 def cluster_status(node):
-    return subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}"],
-                          capture_output=True, text=True, timeout=60, check=False).stdout
+    return subprocess.run(
+        [BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}"],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    ).stdout
 
 
 def test_a_long_command_is_reported_with_its_client(three):
@@ -94,11 +100,17 @@ def test_a_long_command_is_reported_with_its_client(three):
     before = links_down(own)
     with sent(own, long_command(own, 2 * SECONDS)) as address, throttled(*three.running()):
         wait_for_line(three, own, STARTED)
-        assert re.search(rf'^quorate_node_long_command_seconds{{group="1",command="zunionstore",'
-                         rf'client="{address}",user=""}} [\d.]+$', metrics_of(own), re.M)
+        assert re.search(
+            rf'^quorate_node_long_command_seconds{{group="1",command="zunionstore",'
+            rf'client="{address}",user=""}} [\d.]+$',
+            metrics_of(own),
+            re.M,
+        )
         assert re.search(rf"age_ms=\d{{3,}} client={address} ", own.log_text())
-        named = re.compile(rf"Node {own.number} has been running 'zunionstore' in group 1 for "
-                           rf"\d+ ms, for the client {address}")
+        named = re.compile(
+            rf"Node {own.number} has been running 'zunionstore' in group 1 for "
+            rf"\d+ ms, for the client {address}"
+        )
         three.wait(lambda: "" if named.search(cluster_status(other)) else "it is not in the status")
     wait_for_line(three, own, ENDED)
     three.wait(lambda: "still shown" if "long_command_seconds" in metrics_of(own) else "")
@@ -117,8 +129,11 @@ def test_status_and_metrics_report_the_cause_of_a_write_stall(three):
     warning = f"Writes are slow on node {leader.number}: they wait for a running script (script)."
     with sent(leader, b'EVAL "while true do end" 0\r\n' * 3):
         three.wait(lambda: "" if warning in cluster_status(follower) else "it is not in the status")
-        assert re.search(r'^quorate_node_write_stall_seconds_total{reason="script"} [1-9][\d.]*$',
-                         metrics_of(leader), re.M)
+        assert re.search(
+            r'^quorate_node_write_stall_seconds_total{reason="script"} [1-9][\d.]*$',
+            metrics_of(leader),
+            re.M,
+        )
 
 
 @pytest.mark.soak
@@ -163,6 +178,7 @@ def test_long_commands_of_many_clients_do_not_pile_up_in_the_log(directory, keep
         def backlog():
             group = node.status()["groups"][1]
             return "" if group["applied"] == group["last"] else "the log is not applied yet"
+
         cluster.wait(backlog, 300)
         assert client.set("after", 1)
         assert 1 <= len(client.keys("union-*")) <= count / 3
@@ -262,8 +278,10 @@ def test_a_read_overtakes_a_backlog_of_slow_reads(directory, tmp_path, keep, has
         client = redis.Redis(port=node.resp, password=has_users and ROOT, socket_timeout=120)
         client.zadd("z", {f"member-{number}": number for number in range(members)})
         hello = f"AUTH {token_of(node, 'other', '--grant', 'reader')}" if has_users else "SELECT 0"
-        flood = [stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
-                 for _ in range(count)]
+        flood = [
+            stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
+            for _ in range(count)
+        ]
         for connection in flood:
             connection.sendall(f"{hello}\r\n".encode())
             assert connection.recv(100) == b"+OK\r\n"
@@ -284,9 +302,12 @@ def test_a_read_overtakes_a_backlog_of_slow_reads(directory, tmp_path, keep, has
 def test_an_http_read_overtakes_the_same_reads_of_another_user(directory, tmp_path, keep, kind):
     """Slow reads queue up at the leader, and large ones at the node that has received them. The
     compressed ones need no group, and queue up in the HTTP server."""
+
     def request_of(token):
-        return (f"{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n"
-                f"Accept-Encoding: gzip\r\nContent-Length: {len(body)}\r\n\r\n").encode() + body
+        return (
+            f"{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n"
+            f"Accept-Encoding: gzip\r\nContent-Length: {len(body)}\r\n\r\n"
+        ).encode() + body
 
     count, line, body = 100, "GET /v1/kv/large", b""
     if kind == "slow":
@@ -331,14 +352,17 @@ def test_a_queued_http_request_fails_if_its_token_is_revoked_meanwhile(directory
         client = redis.Redis(port=node.resp, password=ROOT)
         client.set("text", random.randbytes(100_000).hex())
         token = token_of(node, "other", "--grant", "writer")
-        rest = (f" HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n"
-                "Accept-Encoding: gzip\r\nContent-Length: 0\r\n\r\n")
+        rest = (
+            f" HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n"
+            "Accept-Encoding: gzip\r\nContent-Length: 0\r\n\r\n"
+        )
         for line in ["GET /v1/kv/text?consistency=eventual"] * 500 + ["PUT /v1/kv/late"]:
             connection = stack.enter_context(socket.create_connection(("127.0.0.1", node.http)))
             connection.sendall((line + rest).encode())
         root = {"Authorization": f"Bearer {ROOT}"}
-        httpx.delete(f"http://127.0.0.1:{node.http}/access/tokens/other", headers=root,
-                     verify=False).raise_for_status()  # loading certificates would take too long
+        httpx.delete(
+            f"http://127.0.0.1:{node.http}/access/tokens/other", headers=root, verify=False
+        ).raise_for_status()  # loading certificates would take too long
         assert connection.recv(12) in (b"HTTP/1.1 401", b"HTTP/1.1 429")
         assert not client.exists("late")
         keep(cluster)
@@ -351,8 +375,10 @@ def test_no_response_is_dropped_if_a_follower_is_slower_than_its_leader(three):
     leader, follower = three.leader(), three.followers()[0]
     client_of(leader).set("key", b"v" * 500_000)
     with contextlib.ExitStack() as stack:
-        connections = [stack.enter_context(socket.create_connection(("127.0.0.1", follower.resp)))
-                       for _ in range(400)]
+        connections = [
+            stack.enter_context(socket.create_connection(("127.0.0.1", follower.resp)))
+            for _ in range(400)
+        ]
         leader.pause()
         for connection in connections:
             connection.sendall(b"GET key\r\n")
@@ -372,8 +398,10 @@ def test_pipelined_reads_of_the_local_replica_do_not_block_other_clients(directo
         node = cluster.start().nodes[1]
         client = client_of(node)
         client.zadd("z", {f"member-{number}": number for number in range(6_000)})
-        flood = [stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
-                 for _ in range(30)]
+        flood = [
+            stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
+            for _ in range(30)
+        ]
         node.status()  # the node has now accepted the connections
         node.pause()
         for connection in flood:
@@ -406,8 +434,7 @@ def test_lease_renewals_delayed_by_a_slow_script_still_keep_the_lease_alive(dire
 def test_a_node_is_not_ready_after_a_write_has_timed_out(directory, keep):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         node = cluster.start().nodes[1]
-        put = (b"PUT /v1/kv/key?timeout=6s HTTP/1.1\r\nHost: localhost\r\n"
-               b"Content-Length: 1\r\n\r\nv")
+        put = b"PUT /v1/kv/key?timeout=6s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nv"
         with sent(node, b'EVAL "while true do end" 0\r\n'):
             wait_for_line(cluster, node, " long_command ")
             with sent(node, put, node.http):
@@ -427,9 +454,13 @@ def test_a_node_is_not_ready_after_a_read_has_timed_out(directory):
     """Each kind of read gets a node of its own. The timeouts pass while the nodes are paused."""
     with contextlib.ExitStack() as stack:
         clusters = []
-        for request in (b"KV.GET key\r\n", b"WATCH key\r\n", b"SCAN 0\r\n",
-                        b"GET http://localhost/v1/queues HTTP/1.1\r\nHost: localhost\r\n\r\n",
-                        b"GET /v1/kv/key HTTP/1.1\r\nHost: localhost\r\n\r\n"):
+        for request in (
+            b"KV.GET key\r\n",
+            b"WATCH key\r\n",
+            b"SCAN 0\r\n",
+            b"GET http://localhost/v1/queues HTTP/1.1\r\nHost: localhost\r\n\r\n",
+            b"GET /v1/kv/key HTTP/1.1\r\nHost: localhost\r\n\r\n",
+        ):
             cluster = Cluster(f"{directory}/{len(clusters)}", count=1, settings=ONE_PARTITION)
             clusters.append(stack.enter_context(cluster))
             node = cluster.start().nodes[1]
@@ -462,19 +493,27 @@ def test_a_node_stays_ready_after_a_wait_for_a_lock_has_timed_out(directory, kee
         keep(cluster)
 
 
-@pytest.mark.parametrize("role, scripts", [
-    ("writer", "different"), pytest.param("writer", "equal", marks=pytest.mark.soak),
-    pytest.param("reader", "different", marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "role, scripts",
+    [
+        ("writer", "different"),
+        pytest.param("writer", "equal", marks=pytest.mark.soak),
+        pytest.param("reader", "different", marks=pytest.mark.soak),
+    ],
+)
 def test_timeouts_caused_by_a_read_only_users_own_scripts_leave_the_node_ready(
-        directory, tmp_path, keep, role, scripts):
+    directory, tmp_path, keep, role, scripts
+):
     with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
         node = cluster.nodes[1]
         node.start()
         cluster.wait(lambda: "" if node.ready() else "the node is not ready")
         token = token_of(node, "other", "--grant", role)
         with contextlib.ExitStack() as stack:
-            connections = [stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
-                           for _ in range(4)]
+            connections = [
+                stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
+                for _ in range(4)
+            ]
             for connection in connections:
                 connection.sendall(f"AUTH {token}\r\n".encode())
                 assert connection.recv(100) == b"+OK\r\n"
@@ -495,7 +534,8 @@ def test_timeouts_caused_by_a_read_only_users_own_scripts_leave_the_node_ready(
 
 @pytest.mark.soak
 def test_a_node_is_not_ready_after_a_script_times_out_behind_other_users_scripts(
-        directory, tmp_path, keep):
+    directory, tmp_path, keep
+):
     with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
         node = cluster.nodes[1]
         node.start()
@@ -543,10 +583,14 @@ def test_no_request_fails_on_a_ready_node_while_long_writes_saturate_it(three, c
     requests += [("INCR", "n")] if connections > 3 else [("SET", "key", 1)]
     with concurrent.futures.ThreadPoolExecutor(connections + 9) as pool:
         load = [pool.submit(send_long_writes) for _ in range(connections)]
-        others = [pool.submit(readiness_after_failures, node, *words)
-                  for node in three.nodes.values() for words in requests]
+        others = [
+            pool.submit(readiness_after_failures, node, *words)
+            for node in three.nodes.values()
+            for words in requests
+        ]
         assert {status for other in others for status in other.result()} == (
-            {503} if connections > 3 else set())
+            {503} if connections > 3 else set()
+        )
         assert not any(each.result() for each in load)
 
 
@@ -567,6 +611,7 @@ def test_a_leader_is_not_ready_while_it_replays_its_log(directory, keep):
                 assert status["groups"][1]["applied"] == status["groups"][1]["last"]
                 return ""
             return "it is not ready"
+
         cluster.wait(look, 120)
         assert any("still replaying its log (entries left: " in (why or "") for why in reasons)
         assert ' loading step="reading the log" percent=0' in node.log_text()[length:]
@@ -574,6 +619,7 @@ def test_a_leader_is_not_ready_while_it_replays_its_log(directory, keep):
         def take_snapshot():
             opened = node.client().post("/cluster/backup/open?backup=1&group=1")
             return "" if opened.json().get("ready") else "no snapshot"
+
         cluster.wait(take_snapshot)
         restart([node])
         wait_for_line(cluster, node, ' loading step="loading snapshots" ')
@@ -619,8 +665,9 @@ def crash_twice(cluster, nodes):
                 node.start()
     for node in nodes:
         wait_for_line(cluster, node, " halted group=1 ")
-    return re.search(r"crashed 2 times while it applied command (\S+) \(zunionstore\)",
-                     first.log_text())[1]
+    return re.search(
+        r"crashed 2 times while it applied command (\S+) \(zunionstore\)", first.log_text()
+    )[1]
 
 
 @pytest.mark.soak
@@ -634,8 +681,10 @@ def test_a_halted_group_is_reported_and_resumes_after_a_skip(three):
         assert "quorate_node_groups_halted 1\n" in metrics_of(node)
     status = cluster_status(nodes[0])
     assert "group 1 is halted on this node" in status and "Start the missing nodes" not in status
-    locks = [nodes[0].client(30).post(f"/v1/locks/lock/acquire?domain={n}", {"owner": "a"})
-             for n in range(12)]
+    locks = [
+        nodes[0].client(30).post(f"/v1/locks/lock/acquire?domain={n}", {"owner": "a"})
+        for n in range(12)
+    ]
     assert {answer.status for answer in locks} == {200, 500}, "the other groups must serve"
     # The other groups can still lose their majority, which needs a different remedy.
     for node in nodes[1:]:
@@ -658,8 +707,13 @@ def test_a_halted_group_is_reported_and_resumes_after_a_skip(three):
     assert client.execute_command(*shlex.split(line.decode())) == MEMBERS
     # A replica without the file must not meet the command again.
     for node in nodes:
-        three.wait(lambda: "" if node.status()["groups"][1]["first"] > int(number.split("-")[1])
-                   else "the command is still in the log")
+        three.wait(
+            lambda: (
+                ""
+                if node.status()["groups"][1]["first"] > int(number.split("-")[1])
+                else "the command is still in the log"
+            )
+        )
     rebuild(three, three.followers()[0])
     assert not any("diverged" in node.log_text() for node in nodes)
 

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nodes whose wall clock jumps while they run, and nodes with a slow disk."""
+
 import re
 import subprocess
 import time
@@ -66,13 +67,18 @@ def notice(cluster, of, ahead):
     for machine in of.values():
         machine.set_clock_ahead(ahead)
     for node in cluster.nodes.values():
-        cluster.wait(lambda n=node: "" if (abs(clock_offset(n)) > HOUR) == (ahead != 0)
-                     else "the node has not noticed its clock")
+        cluster.wait(
+            lambda n=node: (
+                ""
+                if (abs(clock_offset(n)) > HOUR) == (ahead != 0)
+                else "the node has not noticed its clock"
+            )
+        )
 
 
 def accepts_absolute_expiry(client):
     try:
-        return client.set("probe", "x", exat=2 ** 33)
+        return client.set("probe", "x", exat=2**33)
     except redis.ResponseError as error:
         assert "absolute expiry times are refused" in str(error)
         return False
@@ -105,7 +111,8 @@ def test_absolute_expiry_times_are_refused_after_a_majority_of_clocks_jumped(mac
     with pytest.raises(redis.ResponseError, match="absolute expiry"):
         client.pipeline().set("k", "new").expireat("k", at).execute()
     answer = node.client(30).post(
-        "/v1/kv:put_many", {"items": [{"key": "k", "value": "new", "expires_at_ms": at * 1000}]})
+        "/v1/kv:put_many", {"items": [{"key": "k", "value": "new", "expires_at_ms": at * 1000}]}
+    )
     assert answer.status == 503 and b"absolute expiry" in answer.body
     assert (client.get("k"), client.ttl("k"), client.hget("h", "f")) == (b"old", -1, b"old")
     assert client.execute_command("ONCE", "first", "INCR", "n") == 1
@@ -128,8 +135,13 @@ def test_a_key_whose_expiry_time_is_refused_is_not_restored(machines, tmp_path):
     client.hset("h", "f", "new")
     notice(cluster, of, 2 * HOUR)
     cluster.wait(lambda: "EXAT is still accepted" if accepts_absolute_expiry(client) else "")
-    done = subprocess.run([BINARY, "restore", *arguments, "--prefix", "h", "--force"],
-                          capture_output=True, text=True, check=False, timeout=120)
+    done = subprocess.run(
+        [BINARY, "restore", *arguments, "--prefix", "h", "--force"],
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=120,
+    )
     assert client.ttl("h") > 719 * HOUR and client.hget("h", "f") == b"new"
     assert done.returncode == 1 and "absolute expiry" in done.stdout + done.stderr
     assert not client.keys("*quorate-restore*")
@@ -206,6 +218,7 @@ def check_hand_over(cluster, of):
         led = [group["id"] for group in slow.status(30)["groups"] if group.get("role") == "leader"]
         late = sorted(took)[-3]
         return f"it leads {led}, and writes take {late:.3f} s" if led or late > 0.05 else ""
+
     of[slow.number].make_syncs_take(0.1)
     cluster.wait(look)
     transfers = metric(slow, TRANSFERS)
@@ -253,5 +266,11 @@ def test_a_step_back_of_all_clocks_is_logged(machines):
     for machine in of.values():
         machine.set_clock_ahead(-HOUR)
     for node in cluster.nodes.values():
-        cluster.wait(lambda: "" if re.search(r" clock step_ms=-3(599|600)\d{3} ", node.log_text())
-                     else "the step is not logged", 15)
+        cluster.wait(
+            lambda: (
+                ""
+                if re.search(r" clock step_ms=-3(599|600)\d{3} ", node.log_text())
+                else "the step is not logged"
+            ),
+            15,
+        )

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Adds, removes and replaces nodes while clients write."""
+
 import collections
 import shutil
 import socket
@@ -54,8 +55,12 @@ def replace(cluster, old, new):
     """Adds the new node and assigns it the old one's replicas before starting it. If it started
     first, it would get its own share of replicas."""
     node = cluster.prepare(new)
-    ask(cluster, "POST", "/cluster/nodes", {"id": new, "raft": f"{node.host}:{node.raft}",
-                                            "http": f"127.0.0.1:{node.http}"})
+    ask(
+        cluster,
+        "POST",
+        "/cluster/nodes",
+        {"id": new, "raft": f"{node.host}:{node.raft}", "http": f"127.0.0.1:{node.http}"},
+    )
     ask(cluster, "POST", f"/cluster/nodes/{old}/replace", {"with": new})
     node.start()
     wait_removed(cluster, old, new)
@@ -68,6 +73,7 @@ def wait_removed(cluster, number, *unasked):
         status = asked.status()
         rows = [n["state"] for n in status["nodes"] if n["id"] == number] if status else ["?"]
         return "" if rows in ([], ["removed"]) else f"node {number} is {rows}"
+
     cluster.wait(look)
     cluster.forget(number)
 
@@ -89,6 +95,7 @@ def test_the_number_of_replicas_is_changed_under_load(cluster):
         def look():
             groups = [g for g in cluster.running()[0].status()["groups"] if g["id"] != 0]
             return "" if all(len(g["voters"]) == replicas for g in groups) else "not yet"
+
         cluster.wait(look)
 
     with Load(cluster) as load:
@@ -188,8 +195,13 @@ def test_a_removed_node_reports_its_removal_and_exits(cluster):
     node = cluster.join(4)
     cluster.wait_healthy()
     ask(cluster, "DELETE", "/cluster/nodes/4")
-    cluster.wait(lambda: "" if "removed" in (node.status() or {"ready_why": ""})["ready_why"]
-                 else "it does not say that it was removed")
+    cluster.wait(
+        lambda: (
+            ""
+            if "removed" in (node.status() or {"ready_why": ""})["ready_why"]
+            else "it does not say that it was removed"
+        )
+    )
     assert node.process.wait(60) == 0
     cluster.forget(4)
     cluster.wait_healthy()
@@ -203,7 +215,7 @@ def test_a_node_removed_while_offline_learns_of_it_when_it_returns(cluster):
     cluster.running()[0].client().put("/v1/kv/a", b"1")  # the others have gone on
     node.start()
     assert node.process.wait(60) == 0
-    assert "reason=\"this node was removed from the cluster\"" in node.log_text()
+    assert 'reason="this node was removed from the cluster"' in node.log_text()
     cluster.forget(4)
     cluster.wait_healthy()
 
@@ -243,19 +255,38 @@ def test_an_unconfirmed_membership_change_is_reported_as_an_unknown_outcome():
 
     node = threading.Thread(target=take_and_die)
     node.start()
-    done = subprocess.run([BINARY, "cluster", "delete-node", "3", "--force", "--node",
-                           f"127.0.0.1:{port}", "--timeout", "1"],
-                          capture_output=True, text=True, timeout=60)
+    done = subprocess.run(
+        [
+            BINARY,
+            "cluster",
+            "delete-node",
+            "3",
+            "--force",
+            "--node",
+            f"127.0.0.1:{port}",
+            "--timeout",
+            "1",
+        ],
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
     node.join()
     assert "unknown_outcome" in done.stderr and "may still take effect" in done.stderr, done
 
 
 def test_the_command_line_changes_members(cluster):
     """Follows the help texts: announce, replace and start; then leaders, placement and removal."""
+
     def say(*words):
         asked = ",".join(f"127.0.0.1:{n.http}" for n in cluster.running())
-        done = subprocess.run([BINARY, "cluster", *words, "--node", asked, "--timeout", "60"],
-                              capture_output=True, text=True, timeout=90, check=False)
+        done = subprocess.run(
+            [BINARY, "cluster", *words, "--node", asked, "--timeout", "60"],
+            capture_output=True,
+            text=True,
+            timeout=90,
+            check=False,
+        )
         assert done.returncode == 0, (words, done.stdout, done.stderr)
         return done.stdout
 

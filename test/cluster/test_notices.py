@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Blocked clients are woken promptly and cheaply, even at a node without a replica of their
 group."""
+
 import concurrent.futures
 import itertools
 import json
@@ -41,9 +42,12 @@ def events(node, path):
 
 # Each kind returns two functions: one that waits for a change, and one that makes it.
 
+
 def queue(node, name):
-    return (lambda: post(node, f"/v1/queues/{name}/consume", wait="50s")["messages"][0],
-            lambda: post(node, f"/v1/queues/{name}/produce", messages=[{"body": "x"}]))
+    return (
+        lambda: post(node, f"/v1/queues/{name}/consume", wait="50s")["messages"][0],
+        lambda: post(node, f"/v1/queues/{name}/produce", messages=[{"body": "x"}]),
+    )
 
 
 def lock(node, name):
@@ -51,8 +55,14 @@ def lock(node, name):
     takers, holders = itertools.count(), itertools.count()
 
     def take():
-        return post(node, f"/v1/locks/{name}/acquire", owner=f"{name}-{next(takers)}", wait="50s",
-                    lease="5m")["token"]
+        return post(
+            node,
+            f"/v1/locks/{name}/acquire",
+            owner=f"{name}-{next(takers)}",
+            wait="50s",
+            lease="5m",
+        )["token"]
+
     take()
     return take, lambda: post(node, f"/v1/locks/{name}/release", owner=f"{name}-{next(holders)}")
 
@@ -65,9 +75,14 @@ def key_watch(node, name):
 def lock_watch(node, name):
     name += str(node.number)
     lines, verbs = events(node, f"/v1/locks:watch?name={name}"), itertools.count()
-    return lines.__next__, lambda: (
-        post(node, f"/v1/locks/{name}/release", owner=name) if next(verbs) % 2 else
-        post(node, f"/v1/locks/{name}/acquire", owner=name, lease="5m"))
+    return (
+        lines.__next__,
+        lambda: (
+            post(node, f"/v1/locks/{name}/release", owner=name)
+            if next(verbs) % 2
+            else post(node, f"/v1/locks/{name}/acquire", owner=name, lease="5m")
+        ),
+    )
 
 
 def blocked_pop(node, name):

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """An operator can rely on what a node reports."""
+
 import concurrent.futures
 import json
 import os
@@ -62,8 +63,12 @@ def test_status_shows_which_nodes_may_stop_and_the_log_shows_dead_nodes(cluster)
     cluster.wait(lambda: may_stop([1, 2, 3]))
     cluster.nodes[3].kill()
     cluster.wait(lambda: may_stop([3]))
-    shown = subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{one.http}"],
-                           capture_output=True, text=True, check=False).stdout
+    shown = subprocess.run(
+        [BINARY, "cluster", "status", "--node", f"127.0.0.1:{one.http}"],
+        capture_output=True,
+        text=True,
+        check=False,
+    ).stdout
     assert "MAY STOP" in shown and "node 3 is not ready: it does not respond" in shown
     cluster.wait(lambda: "" if " peer node=3 " in one.log_text() else "the log has no line for it")
 
@@ -87,8 +92,9 @@ def test_sighup_loads_a_new_certificate_and_keeps_the_old_one_if_that_is_bad(dir
         return ssl.PEM_cert_to_DER_cert((tmp_path / "node-1.pem").read_text())
 
     def served():
-        with trust.wrap_socket(socket.create_connection(("127.0.0.1", node.http)),
-                               server_hostname="127.0.0.1") as link:
+        with trust.wrap_socket(
+            socket.create_connection(("127.0.0.1", node.http)), server_hostname="127.0.0.1"
+        ) as link:
             return link.getpeercert(binary_form=True)
 
     def hang_up(line):
@@ -110,8 +116,11 @@ def test_sighup_loads_a_new_certificate_and_keeps_the_old_one_if_that_is_bad(dir
         hang_up("does not name node-1")
         assert served() == first
         with urllib.request.urlopen(f"https://127.0.0.1:{node.http}/metrics", context=trust) as got:
-            expiry = re.search(r"^quorate_tls_certificate_expiry_timestamp_seconds (\d+)$",
-                               got.read().decode(), re.M)
+            expiry = re.search(
+                r"^quorate_tls_certificate_expiry_timestamp_seconds (\d+)$",
+                got.read().decode(),
+                re.M,
+            )
         assert expiry and int(expiry[1]) > time.time() + 800 * 86_400
         (tmp_path / "node-1.pem").unlink()
         (tmp_path / "node-1.key").unlink()
@@ -148,8 +157,13 @@ def test_at_the_limit_a_value_may_shrink_and_freed_memory_returns_to_the_system(
         less = metric(node, "quorate_process_resident_bytes") - (64 << 20)
         client.flushall()
         if not IS_SANITIZED:  # a sanitizer replaces jemalloc
-            cluster.wait(lambda: "" if metric(node, "quorate_process_resident_bytes") < less
-                         else "the process has kept its memory")
+            cluster.wait(
+                lambda: (
+                    ""
+                    if metric(node, "quorate_process_resident_bytes") < less
+                    else "the process has kept its memory"
+                )
+            )
 
 
 @pytest.mark.unsanitized
@@ -202,17 +216,33 @@ def test_a_client_does_not_fail_over_to_another_cluster(directory):
         assert mine.status()["cluster"] != foreign.status()["cluster"]
         client = quorate.Client([f"127.0.0.1:{node.http}" for node in (mine, foreign)], timeout=1)
         worker = subprocess.Popen(
-            [BINARY, "worker", "--dir", f"{directory}/worker", "--lease", "2s", "--node",
-             f"127.0.0.1:{mine.http},127.0.0.1:{foreign.http}"], stderr=subprocess.DEVNULL)
+            [
+                BINARY,
+                "worker",
+                "--dir",
+                f"{directory}/worker",
+                "--lease",
+                "2s",
+                "--node",
+                f"127.0.0.1:{mine.http},127.0.0.1:{foreign.http}",
+            ],
+            stderr=subprocess.DEVNULL,
+        )
         try:
             ours.wait(lambda: "" if mine.client().get("/v1/workers").json()["workers"] else "none")
             ours.wait(lambda: tried(client))
             mine.kill()
             assert tried(client)
             # The worker connects, and is rejected.
-            other.wait(lambda: "" if re.search(r'status="5xx"\} [1-9]\d',
-                                               foreign.client().get("/metrics").body.decode())
-                       else "nobody has come")
+            other.wait(
+                lambda: (
+                    ""
+                    if re.search(
+                        r'status="5xx"\} [1-9]\d', foreign.client().get("/metrics").body.decode()
+                    )
+                    else "nobody has come"
+                )
+            )
             assert not foreign.client().get("/v1/workers").json()["workers"]
             assert foreign.client().get("/v1/kv/k").status == 404
         finally:
@@ -234,13 +264,19 @@ def test_a_bulk_loader_delays_other_writers_by_half_a_second_at_most(steady):
     """Also prints the constants of docs/reference/sizing.md."""
     node, keys, value = steady.leader(), 900_000, b"v" * 200
     load = b"".join(
-        b"*2001\r\n$4\r\nMSET\r\n" + b"".join(b"$9\r\n{a}%06d\r\n$200\r\n%s\r\n" % (key, value)
-                                            for key in range(first, first + 1_000))
-        for first in range(0, keys, 1_000))
+        b"*2001\r\n$4\r\nMSET\r\n"
+        + b"".join(
+            b"$9\r\n{a}%06d\r\n$200\r\n%s\r\n" % (key, value) for key in range(first, first + 1_000)
+        )
+        for first in range(0, keys, 1_000)
+    )
     done = []
     pipe = ["redis-cli", "-p", str(node.resp), "--pipe"]
-    loader = threading.Thread(target=lambda: done.append(subprocess.run(
-        pipe, input=load, capture_output=True, check=False)))
+    loader = threading.Thread(
+        target=lambda: done.append(
+            subprocess.run(pipe, input=load, capture_output=True, check=False)
+        )
+    )
     loader.start()
     writer, longest = redis.Redis(port=node.resp), 0.0
     while loader.is_alive():
@@ -256,9 +292,11 @@ def test_a_bulk_loader_delays_other_writers_by_half_a_second_at_most(steady):
     node.start()
     steady.wait(lambda: "" if node.ready() else "the node is not ready")
     restart = metric(node, "quorate_process_cpu_seconds_total")
-    print(f"\nlongest write {longest:.2f} s; {keys * 209 >> 20} MiB of data take {state >> 20} MiB "
-          f"of state, {memory >> 20} MiB of memory, {disk >> 20} MiB of disk, and "
-          f"{restart:.1f} s of processor time at a restart")
+    print(
+        f"\nlongest write {longest:.2f} s; {keys * 209 >> 20} MiB of data take {state >> 20} MiB "
+        f"of state, {memory >> 20} MiB of memory, {disk >> 20} MiB of disk, and "
+        f"{restart:.1f} s of processor time at a restart"
+    )
     assert longest < 0.5
 
 
@@ -268,6 +306,7 @@ def test_the_uptime_of_a_leader_starts_again_after_a_failover(steady):
 
     def group():
         return other.status(30)["groups"][1]
+
     steady.wait(lambda: "" if group().get("leader_uptime_seconds", 0) >= 3 else "no uptime", 30)
     begin, term = time.monotonic(), group()["term"]
     old.kill()

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Overload of the CPU or the network must only increase latency, and not cause failures."""
+
 import contextlib
 import os
 import selectors
@@ -36,8 +37,7 @@ class Crowd:
         self.answers = b"+OK\r\n" * COMMANDS
         for number in range(clients):
             client = socket.create_connection(("127.0.0.1", port), timeout=10)
-            batch = b"".join(command("SET", f"busy:{number}:{at}", "x")
-                             for at in range(COMMANDS))
+            batch = b"".join(command("SET", f"busy:{number}:{at}", "x") for at in range(COMMANDS))
             self.selector.register(client, selectors.EVENT_READ, [client, batch, b"", 0])
         self.busy = clients
 
@@ -105,8 +105,10 @@ def under_load(cluster):
 def scaled_timeouts():
     """Scales the election timeouts by the factor by which other load slows the machine down."""
     factor = slowness()
-    return {f"consensus.election_timeout_{name}": f"{round(usual * factor)}ms"
-            for name, usual in (("min", 150), ("max", 300))}
+    return {
+        f"consensus.election_timeout_{name}": f"{round(usual * factor)}ms"
+        for name, usual in (("min", 150), ("max", 300))
+    }
 
 
 @pytest.fixture
@@ -135,8 +137,11 @@ def test_a_hundred_thousand_commands_at_once_block_no_leader_or_client(scaled_cl
 def flood(nodes, seconds):
     """Keeps the send buffers of 300 connections full, and returns the responses per second."""
     requests = b"".join(command("SET", f"key{number}", "x" * 200) for number in range(1_000))
-    links = {socket.create_connection(("127.0.0.1", node.resp), 30): memoryview(requests)
-             for node in nodes for _ in range(300 // len(nodes))}
+    links = {
+        socket.create_connection(("127.0.0.1", node.resp), 30): memoryview(requests)
+        for node in nodes
+        for _ in range(300 // len(nodes))
+    }
     responses, end = 0, time.monotonic() + seconds
     with contextlib.ExitStack() as stack:
         for link in links:
@@ -144,7 +149,7 @@ def flood(nodes, seconds):
         while time.monotonic() < end:
             for link, unsent in links.items():
                 with contextlib.suppress(ConnectionError, BlockingIOError):
-                    links[link] = unsent[link.send(unsent):] or memoryview(requests)
+                    links[link] = unsent[link.send(unsent) :] or memoryview(requests)
                 with contextlib.suppress(ConnectionError, BlockingIOError):
                     responses += link.recv(1 << 20).count(b"+OK")
             time.sleep(0.02)
@@ -173,9 +178,28 @@ def slow_cluster(directory, keep):
     with Network(3) as network:
         for number in (1, 2, 3):
             made = subprocess.run(
-                ["tc", "-n", network.namespace(number), "qdisc", "add", "dev", "eth0", "root",
-                 "tbf", "rate", "100mbit", "burst", "64kb", "latency", "50ms"],
-                capture_output=True, text=True, timeout=30, check=False)
+                [
+                    "tc",
+                    "-n",
+                    network.namespace(number),
+                    "qdisc",
+                    "add",
+                    "dev",
+                    "eth0",
+                    "root",
+                    "tbf",
+                    "rate",
+                    "100mbit",
+                    "burst",
+                    "64kb",
+                    "latency",
+                    "50ms",
+                ],
+                capture_output=True,
+                text=True,
+                timeout=30,
+                check=False,
+            )
             if made.returncode != 0:
                 pytest.skip(f"unsupported here: cannot slow the network: {made.stderr.strip()}")
         with Cluster(directory, network=network, settings=scaled_timeouts()) as started:
@@ -223,6 +247,7 @@ def test_many_clients_with_large_values_all_get_their_responses(steady):
     def put(number):
         client = steady.nodes[number % 3 + 1].client(60)
         return client.insist("PUT", f"/v1/kv/great-{number}", MEGABYTE).ok
+
     with ThreadPoolExecutor(6) as threads:
         written = threads.map(put, range(12))
         crowd.run(time.monotonic() + SECONDS)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Network partitions. Clients can always reach all nodes, so an isolated node also receives
 requests, and must not return stale data."""
+
 import os
 import pathlib
 import subprocess
@@ -52,6 +53,7 @@ def test_the_majority_continues_when_the_leader_is_isolated(cluster, network, ro
 def test_a_follower_is_cut_off_and_comes_back_without_an_election_storm(cluster, network):
     def term(node):
         return next(g["term"] for g in node.status(30)["groups"] if g["id"] == 1)
+
     follower = cluster.followers(group=1)[0]
     with Load(cluster) as load:
         load.wait_acknowledged(20)
@@ -79,8 +81,10 @@ def test_no_write_is_acknowledged_without_a_majority(cluster, network):
     time.sleep(CUT)
     for node in cluster.nodes.values():
         asker = node.client(20)
-        for attempt in (lambda c: c.put("/v1/kv/k?timeout=1s", "during"),
-                        lambda c: c.get("/v1/kv/k?timeout=1s")):
+        for attempt in (
+            lambda c: c.put("/v1/kv/k?timeout=1s", "during"),
+            lambda c: c.get("/v1/kv/k?timeout=1s"),
+        ):
             try:
                 assert not attempt(asker).ok
             except Lost:
@@ -101,8 +105,7 @@ def test_writes_continue_after_a_one_way_partition_of_the_leader(cluster, networ
             load.wait_acknowledged(20)
             leader = cluster.leader()
             for other in others(leader):
-                network.drop(*((leader.number, other) if way == "out"
-                               else (other, leader.number)))
+                network.drop(*((leader.number, other) if way == "out" else (other, leader.number)))
             time.sleep(CUT)
             load.wait_acknowledged(10)
             network.heal()
@@ -192,9 +195,29 @@ with open(sys.argv[1], "a", buffering=1) as seen:
 
 def guarded(node, seen, lasts):
     """Runs `quorate lock` in this node's namespace, with only this node's address."""
-    command = ["ip", "netns", "exec", node.namespace, BINARY, "lock", "cut", "--lease", "3s",
-               "--grace", "500ms", "--wait", "60s", "--node", f"127.0.0.1:{node.http}", "--",
-               sys.executable, "-c", GUARDED, str(seen), str(lasts)]
+    command = [
+        "ip",
+        "netns",
+        "exec",
+        node.namespace,
+        BINARY,
+        "lock",
+        "cut",
+        "--lease",
+        "3s",
+        "--grace",
+        "500ms",
+        "--wait",
+        "60s",
+        "--node",
+        f"127.0.0.1:{node.http}",
+        "--",
+        sys.executable,
+        "-c",
+        GUARDED,
+        str(seen),
+        str(lasts),
+    ]
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
@@ -208,8 +231,9 @@ def stamps_of(seen):
 
 
 @pytest.mark.parametrize("leads", [True, False])
-def test_a_partitioned_lock_holder_stops_before_the_next_holder_starts(cluster, network, leads,
-                                                                       tmp_path):
+def test_a_partitioned_lock_holder_stops_before_the_next_holder_starts(
+    cluster, network, leads, tmp_path
+):
     """The lock holder and the only node that it knows are partitioned from the others."""
     seen = pathlib.Path(tmp_path) / "seen"
     client = cluster.nodes[1].client(10)

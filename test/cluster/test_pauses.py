@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Processes that are suspended for longer than a lease, and resume without noticing."""
+
 import contextlib
 import http.client
 import time

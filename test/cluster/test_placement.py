@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Keyspaces are placed on purpose, every node shows the same placement, and pins hold."""
+
 import concurrent.futures
 import json
 import subprocess
@@ -23,16 +24,26 @@ def shared(tmp_path_factory):
 
 
 def quorate(node, *words, code=0):
-    done = subprocess.run([BINARY, *map(str, words), "--node", f"127.0.0.1:{node.http}"],
-                          capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(
+        [BINARY, *map(str, words), "--node", f"127.0.0.1:{node.http}"],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
     assert done.returncode == code, done
     return done.stdout + done.stderr
 
 
 def status(node):
     """The exit code is 3 in the moment of a transfer, when the group has no leader."""
-    done = subprocess.run([BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}"],
-                          capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(
+        [BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}"],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
     assert done.returncode in (0, 3) and "MAY STOP" in done.stdout, done
     return done.stdout
 
@@ -48,8 +59,12 @@ def test_simultaneous_creations_spread_and_all_nodes_show_the_same_placement(sha
         list(pool.map(lambda n: quorate(nodes[n % 4], "keyspace", "create", f"jobs-{n}"), range(8)))
     assert len({partition["group"] for (partition,) in placements(nodes[0]).values()}) == 9
     with redis.Redis(port=nodes[0].resp, single_connection_client=True) as client:
-        for command in (("KV.USE", "jobs-3"), ("SET", "a", "x" * 999), ("SELECT", 9),
-                        ("SET", "b", "x" * 1_999)):
+        for command in (
+            ("KV.USE", "jobs-3"),
+            ("SET", "a", "x" * 999),
+            ("SELECT", 9),
+            ("SET", "b", "x" * 1_999),
+        ):
             client.execute_command(*command)
     wait_until(lambda: all(placements(node) == placements(nodes[0]) for node in nodes[1:]))
     for node in nodes:
@@ -57,8 +72,11 @@ def test_simultaneous_creations_spread_and_all_nodes_show_the_same_placement(sha
         assert "3.0 kB" in quorate(node, "keyspace", "list")
     (partition,) = placements(nodes[1])["jobs-3"]
     assert (partition["keys"], partition["bytes"]) == (2, 3_000)
-    wait_until(lambda: placements(nodes[1])["jobs-3"][0]["leader"] ==
-               shared.leader(partition["group"]).number)
+    wait_until(
+        lambda: (
+            placements(nodes[1])["jobs-3"][0]["leader"] == shared.leader(partition["group"]).number
+        )
+    )
 
 
 def test_an_operator_names_the_groups_of_a_keyspace(shared):
@@ -73,7 +91,7 @@ def test_a_pinned_leader_returns_after_a_transfer_unless_it_has_volatile_keys(sh
     node = shared.nodes[1]
     voters = node.status()["groups"][12]["voters"]
     first, second = [number for number in voters if number != shared.leader(12).number]
-    outsider, = set(shared.nodes) - set(voters)
+    (outsider,) = set(shared.nodes) - set(voters)
     assert "is not a voter" in quorate(node, "cluster", "pin", 12, outsider, code=1)
     quorate(node, "cluster", "pin", 12, first)
     wait_until(lambda: f"12 is pinned to node {first}\n" in status(node))
@@ -96,8 +114,13 @@ def test_a_pin_whose_replica_has_moved_to_a_new_node_is_reported(directory):
         for group in 1, 2:
             quorate(node, "cluster", "pin", group, 1)
         grown.join(2)
-        lost, = wait_until(lambda: [group["id"] for group in node.status()["groups"]
-                                    if group["id"] and group["voters"] == [2]])
+        (lost,) = wait_until(
+            lambda: [
+                group["id"]
+                for group in node.status()["groups"]
+                if group["id"] and group["voters"] == [2]
+            ]
+        )
         warning = f"group {lost} is pinned to node 1, but the pin does not hold"
         said = quorate(node, "cluster", "rebalance")
         assert warning in said and said.count("pinned") == 1

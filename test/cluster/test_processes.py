@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """quorate server --processes N: several nodes behind one configuration and one set of ports."""
+
 import os
 import pathlib
 import re
@@ -83,6 +84,7 @@ def test_metrics_scans_and_client_ids_are_consistent_across_processes_on_one_por
             assert text.count("# TYPE quorate_node_groups gauge") == 1
             found = set(re.findall(r'^quorate_node_groups\{node="(\d+)"\}', text, re.M))
             return "" if found == {"1", "1001"} else f"the metrics are those of {found}"
+
         cluster.wait(scraped)
         keys = {f"key{number}".encode() for number in range(200)}
         with redis.Redis(port=node.resp, socket_timeout=60) as client:
@@ -143,8 +145,13 @@ def test_client_kill_and_unblock_reach_the_other_processes(directory):
 
         assert ask(admin, "CLIENT", "UNBLOCK", other_id) == 0
         other.send_command("BLPOP", "list", 0)
-        cluster.wait(lambda: "" if ask(admin, "CLIENT", "UNBLOCK", other_id, "ERROR") == 1
-                     else "the client is not blocked")
+        cluster.wait(
+            lambda: (
+                ""
+                if ask(admin, "CLIENT", "UNBLOCK", other_id, "ERROR") == 1
+                else "the client is not blocked"
+            )
+        )
         with pytest.raises(redis.ResponseError, match="UNBLOCKED"):
             other.read_response()
         with pytest.raises(redis.ResponseError, match="to node 1001.*use RESP3"):
@@ -170,13 +177,20 @@ def test_the_process_count_can_be_lowered_only_after_a_removal(directory, timed)
         configuration = node.directory / "quorate.conf"
 
         def start(processes):
-            configuration.write_text(re.sub(r"processes = \d", f"processes = {processes}",
-                                            configuration.read_text()))
+            configuration.write_text(
+                re.sub(r"processes = \d", f"processes = {processes}", configuration.read_text())
+            )
             node.start()
 
         def wait_for(processes):
-            cluster.wait(lambda: "" if node.ready() and len(children(node)) == processes
-                         else f"{len(children(node))} processes run, or one is not ready")
+            cluster.wait(
+                lambda: (
+                    ""
+                    if node.ready() and len(children(node)) == processes
+                    else f"{len(children(node))} processes run, or one is not ready"
+                )
+            )
+
         start(4)
         wait_for(4)
         assert not timed or "directory of this node is new" not in node.log_text()
@@ -197,8 +211,9 @@ def test_the_process_count_can_be_lowered_only_after_a_removal(directory, timed)
         for _ in range(2):  # the process joins with a new number, and keeps that number
             start(4)
             wait_for(4)
-            assert {each["id"] for each in node.status()["nodes"]
-                    if each["state"] != "removed"} == {1, 1001, 2001, 67001}
+            assert {
+                each["id"] for each in node.status()["nodes"] if each["state"] != "removed"
+            } == {1, 1001, 2001, 67001}
             assert node.stop() == 0
         start(3)
         assert node.process.wait(60) == 2 and "belongs to node 67001" in node.log_text()
@@ -210,20 +225,33 @@ def test_a_removed_process_leaves_the_shared_ports_at_once(directory):
         node.start()
         cluster.wait(lambda: "" if node.ready() else "it is not ready")
         node.client(30).insist("DELETE", "/cluster/nodes/3001")
-        cluster.wait(lambda: "" if re.search("node was removed| removed node=", node.log_text())
-                     else "the process has not learned of its removal")
+        cluster.wait(
+            lambda: (
+                ""
+                if re.search("node was removed| removed node=", node.log_text())
+                else "the process has not learned of its removal"
+            )
+        )
         for _ in range(40):
             assert node.client(30).insist("GET", "/cluster/status").json()["node"] != 3001
 
 
 def test_the_certificate_and_token_of_a_machine_serve_all_its_processes(directory, tmp_path):
-    subprocess.run([BINARY, "certs", "node", "1", "--dir", str(tmp_path)], check=True, timeout=60,
-                   capture_output=True)
+    subprocess.run(
+        [BINARY, "certs", "node", "1", "--dir", str(tmp_path)],
+        check=True,
+        timeout=60,
+        capture_output=True,
+    )
     token = tmp_path / "root.token"
     token.write_text("r" * 48)
     token.chmod(0o600)
-    settings = {"processes": 3, "tls.directory": str(tmp_path), "access.control": True,
-                "access.root_token_file": str(token)}
+    settings = {
+        "processes": 3,
+        "tls.directory": str(tmp_path),
+        "access.control": True,
+        "access.root_token_file": str(token),
+    }
     with Cluster(directory, count=1, settings=settings) as cluster:
         node = cluster.nodes[1]
         (node.data / "process-66").mkdir(parents=True)  # as if process 2 had joined again
@@ -231,11 +259,24 @@ def test_the_certificate_and_token_of_a_machine_serve_all_its_processes(director
 
         def look():
             done = subprocess.run(
-                [BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}", "--token",
-                 f"@{token}", "--tls-authority", str(tmp_path / "ca.pem")],
-                capture_output=True, text=True, timeout=60)
+                [
+                    BINARY,
+                    "cluster",
+                    "status",
+                    "--node",
+                    f"127.0.0.1:{node.http}",
+                    "--token",
+                    f"@{token}",
+                    "--tls-authority",
+                    str(tmp_path / "ca.pem"),
+                ],
+                capture_output=True,
+                text=True,
+                timeout=60,
+            )
             active = re.findall(r"^(\d+)\*? +active +yes +yes", done.stdout, re.M)
             return "" if active == ["1", "1001", "66001"] else done.stdout + done.stderr
+
         cluster.wait(look)
 
 

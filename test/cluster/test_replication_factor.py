@@ -1,18 +1,25 @@
 # SPDX-License-Identifier: Apache-2.0
 """A new cluster chooses its replication factor, and says how many machines it can lose."""
+
 import pytest
 
 from cluster import Cluster
 from load import Load
 from membership import ask, in_zones, start_machines, voters, wait_for_line, wait_for_status
 
-GROWN = ("The cluster can lose 1 machine. "
-         "'quorate cluster set-replication 5' would raise that to 2.\n")
+GROWN = (
+    "The cluster can lose 1 machine. 'quorate cluster set-replication 5' would raise that to 2.\n"
+)
 
 
 def wait_for_replicas(cluster, count):
-    wait_for_status(cluster, lambda status: status["replication"] == count and all(
-        len(each) == count for each in voters(status)[1:]))
+    wait_for_status(
+        cluster,
+        lambda status: (
+            status["replication"] == count
+            and all(len(each) == count for each in voters(status)[1:])
+        ),
+    )
 
 
 def grow_to_five(cluster):
@@ -41,10 +48,16 @@ def test_five_nodes_survive_the_loss_of_two(directory, settings):
 
 def test_five_nodes_keep_three_replicas_if_five_would_put_a_majority_into_one_zone(directory):
     with Cluster(directory, count=5, settings=in_zones("aaabc")) as cluster:
-        wait_for_line(cluster, cluster.start().nodes[1], "can lose 1 machine. It keeps 3 replicas, "
-                      "because 5 would put a majority into one zone or host.\n")
-        wait_for_status(cluster, lambda status: all({4, 5} < set(each) and len(each) == 3
-                                                    for each in voters(status)))
+        wait_for_line(
+            cluster,
+            cluster.start().nodes[1],
+            "can lose 1 machine. It keeps 3 replicas, "
+            "because 5 would put a majority into one zone or host.\n",
+        )
+        wait_for_status(
+            cluster,
+            lambda status: all({4, 5} < set(each) and len(each) == 3 for each in voters(status)),
+        )
 
 
 def test_the_replication_factor_of_the_operator_is_kept(directory):

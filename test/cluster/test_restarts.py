@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Rolling restarts with SIGTERM, while clients continue."""
+
 import concurrent.futures
 import contextlib
 import http.client
@@ -82,8 +83,13 @@ def test_a_cluster_restarts_after_all_addresses_have_changed(cluster):
         node.configure(born, cluster.settings)
     cluster.nodes[1].start()
     cluster.nodes[2].start()
-    cluster.wait(lambda: "" if all(cluster.nodes[number].ready() for number in (1, 2))
-                 else "two of three do not serve")
+    cluster.wait(
+        lambda: (
+            ""
+            if all(cluster.nodes[number].ready() for number in (1, 2))
+            else "two of three do not serve"
+        )
+    )
     cluster.nodes[3].start()
     cluster.wait_healthy()
     client = cluster.nodes[3].client()
@@ -95,8 +101,13 @@ def test_a_cluster_restarts_after_all_addresses_have_changed(cluster):
 def test_a_node_logs_the_storage_engine_that_it_uses(directory, engine):
     with Cluster(directory, count=1, settings={"storage.engine": engine}) as cluster:
         node = cluster.start().nodes[1]
-        files = subprocess.run(["ls", "-l", f"/proc/{node.process.pid}/fd"], capture_output=True,
-                               text=True, timeout=30, check=False).stdout
+        files = subprocess.run(
+            ["ls", "-l", f"/proc/{node.process.pid}/fd"],
+            capture_output=True,
+            text=True,
+            timeout=30,
+            check=False,
+        ).stdout
         assert f" engine={'uring' if '[io_uring]' in files else 'plain'} " in node.log_text()
 
 
@@ -113,7 +124,8 @@ def test_a_single_node_restarts_with_its_data(directory):
         cluster.wait_healthy()
         client = node.client()
         assert [client.get(f"/v1/kv/k{i}").body for i in range(50)] == [
-            f"v{i}".encode() for i in range(50)]
+            f"v{i}".encode() for i in range(50)
+        ]
         client.close()
         assert node.stop() == 0
 
@@ -172,11 +184,32 @@ def test_a_node_restarts_from_a_snapshot_that_many_small_commands_have_triggered
     with Cluster(directory, count=1, settings=settings) as cluster:
         cluster.start()
         node = cluster.nodes[1]
-        subprocess.run(["redis-benchmark", "-p", str(node.resp), "-n", str(count), "-P", "200",
-                        "-c", "8", "-q", "INCR", "counter"], check=True, timeout=300,
-                       stdout=subprocess.DEVNULL)
-        cluster.wait(lambda: "" if any(group["first"] > 1 for group in node.status()["groups"])
-                     else "no log was cut")
+        subprocess.run(
+            [
+                "redis-benchmark",
+                "-p",
+                str(node.resp),
+                "-n",
+                str(count),
+                "-P",
+                "200",
+                "-c",
+                "8",
+                "-q",
+                "INCR",
+                "counter",
+            ],
+            check=True,
+            timeout=300,
+            stdout=subprocess.DEVNULL,
+        )
+        cluster.wait(
+            lambda: (
+                ""
+                if any(group["first"] > 1 for group in node.status()["groups"])
+                else "no log was cut"
+            )
+        )
         node.kill()
         node.start()
         cluster.wait_healthy()
@@ -228,6 +261,7 @@ def test_a_group_without_a_majority_leaves_the_other_groups_in_service(directory
         def write(node, key):
             with contextlib.closing(node.client(60)) as client:
                 return client.put(f"/v1/kv/{key}?timeout=6s", "value").ok
+
         with concurrent.futures.ThreadPoolExecutor(90) as pool:
             results = list(pool.map(write, survivors * 30, range(90)))
         assert True in results and False in results
@@ -235,8 +269,13 @@ def test_a_group_without_a_majority_leaves_the_other_groups_in_service(directory
         status = survivors[0].status(30)
         assert not all(group["leader"] for group in status["groups"])
         assert not any(node["may_stop"] for node in status["nodes"] if node["id"] not in gone)
-        cluster.wait(lambda: "" if all(metric(node, "quorate_node_groups_leaderless")
-                                       for node in survivors) else "a node would raise no alert")
+        cluster.wait(
+            lambda: (
+                ""
+                if all(metric(node, "quorate_node_groups_leaderless") for node in survivors)
+                else "a node would raise no alert"
+            )
+        )
 
         # The last voter of the broken group becomes ready after a restart, too.
         last_voter = cluster.nodes[groups[0]["voters"][2]]
@@ -256,8 +295,11 @@ def test_damage_found_at_startup_is_reported_and_repaired(cluster):
     cluster.wait_healthy()
     assert node.status()["start_damages"] == 0
     node.kill()
-    segments = [path for path in (node.data / "wal").iterdir()
-                if b"a value to be damaged" in path.read_bytes()]
+    segments = [
+        path
+        for path in (node.data / "wal").iterdir()
+        if b"a value to be damaged" in path.read_bytes()
+    ]
     content = segments[0].read_bytes()
     segments[0].write_bytes(content.replace(b"a value to be damaged", b"a value to be DAMAGED", 1))
     node.start()

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A client that loses its rights can use them for a few seconds at most, however it makes the node
 hold on to its requests."""
+
 import concurrent.futures
 import contextlib
 import json
@@ -50,9 +51,13 @@ def set_grants(node, grants):
     """Deletes the user if `grants` is None. Otherwise the password gets a new salt, so that the
     node must check it again."""
     body = None if grants is None else {"password": PASSWORD, "grants": grants}
-    httpx.request("DELETE" if grants is None else "PUT",
-                  f"http://127.0.0.1:{node.http}/access/users/ann", json=body, timeout=30,
-                  headers={"Authorization": f"Bearer {ROOT}"}).raise_for_status()
+    httpx.request(
+        "DELETE" if grants is None else "PUT",
+        f"http://127.0.0.1:{node.http}/access/users/ann",
+        json=body,
+        timeout=30,
+        headers={"Authorization": f"Bearer {ROOT}"},
+    ).raise_for_status()
 
 
 def send_resp(stack, node, *commands):
@@ -65,8 +70,10 @@ def send_resp(stack, node, *commands):
 
 def send_http(stack, node, line, body=""):
     link = stack.enter_context(socket.create_connection(("127.0.0.1", node.http), 30))
-    link.sendall(f"{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {BASIC}\r\n"
-                 f"Connection: close\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+    link.sendall(
+        f"{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {BASIC}\r\n"
+        f"Connection: close\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+    )
     return link
 
 
@@ -80,13 +87,23 @@ def rest_of(link, last=b"the connection is closed"):
 
 @pytest.mark.parametrize("grants", [None, ELSEWHERE], ids=["deleted", "restricted"])
 def test_commands_pipelined_after_blpop_are_refused_if_access_is_revoked_meanwhile(
-        node, stack, grants):
+    node, stack, grants
+):
     root = redis.Redis(port=node.resp, password=ROOT)
     root.set("key", "secret")
     set_grants(node, ADMIN)
-    link = send_resp(stack, node, f"blpop none {A_FEW_SECONDS + 2}", "multi", "get key",
-                     "set key changed", "exec", "acl setuser mallory on >password-of-mallory ~*",
-                     "get key", "quit")
+    link = send_resp(
+        stack,
+        node,
+        f"blpop none {A_FEW_SECONDS + 2}",
+        "multi",
+        "get key",
+        "set key changed",
+        "exec",
+        "acl setuser mallory on >password-of-mallory ~*",
+        "get key",
+        "quit",
+    )
     set_grants(node, grants)
     replies = rest_of(link)
     assert b"secret" not in replies and root.get("key") == b"secret"
@@ -104,22 +121,32 @@ def test_exec_checks_administrative_commands_again(node, stack):
     assert rest_of(link, b"\n").startswith(b"-EXECABORT Transaction discarded because of: NOPERM")
 
 
-@pytest.mark.parametrize("grants", [None, ELSEWHERE, ADMIN],
-                         ids=["deleted", "restricted", "extended"])
+@pytest.mark.parametrize(
+    "grants", [None, ELSEWHERE, ADMIN], ids=["deleted", "restricted", "extended"]
+)
 def test_a_wait_ends_if_its_user_loses_a_grant(node, stack, grants):
     root = redis.Redis(port=node.resp, password=ROOT)
     for name in "a", "b", "c":
         assert root.execute_command("lock.acquire", name, "exclusive", "holder")
         root.execute_command("cache.load", "default", name, "lease", 60_000)
     set_grants(node, WRITER)
-    waits = [send_resp(stack, node, command, "quit") for command in (
-        "queue.consume a wait 60000", "lock.acquire a exclusive one wait 60000",
-        "cache.load default a wait 60000")]
-    waits += [send_http(stack, node, *request) for request in (
-        ("POST /v1/queues/b/consume", '{"wait":"60s"}'),
-        ("POST /api/lock/acquire", '{"resource_id":"c","client_id":"3","lock_type":"shared"}'),
-        ("POST /v1/locks/b/acquire", '{"owner":"two","wait":"60s"}'),
-        ("POST /v1/caches/default/load", '{"key":"b","wait":"60s"}'))]
+    waits = [
+        send_resp(stack, node, command, "quit")
+        for command in (
+            "queue.consume a wait 60000",
+            "lock.acquire a exclusive one wait 60000",
+            "cache.load default a wait 60000",
+        )
+    ]
+    waits += [
+        send_http(stack, node, *request)
+        for request in (
+            ("POST /v1/queues/b/consume", '{"wait":"60s"}'),
+            ("POST /api/lock/acquire", '{"resource_id":"c","client_id":"3","lock_type":"shared"}'),
+            ("POST /v1/locks/b/acquire", '{"owner":"two","wait":"60s"}'),
+            ("POST /v1/caches/default/load", '{"key":"b","wait":"60s"}'),
+        )
+    ]
     wait_for_blocked_clients([node], len(waits), {"Authorization": f"Bearer {ROOT}"})
     set_grants(node, grants)
     time.sleep(A_FEW_SECONDS)
@@ -137,11 +164,14 @@ def test_a_wait_ends_if_its_user_loses_a_grant(node, stack, grants):
 def test_a_flood_of_logins_does_not_keep_the_streams_of_a_deleted_user_open(node, stack):
     root = redis.Redis(port=node.resp, password=ROOT)
     set_grants(node, WRITER)
-    streams = [send_resp(stack, node, "subscribe channel"),
-               send_http(stack, node, "GET /v1/kv:watch?prefix=key")]
+    streams = [
+        send_resp(stack, node, "subscribe channel"),
+        send_http(stack, node, "GET /v1/kv:watch?prefix=key"),
+    ]
     assert rest_of(streams[0], b":1\r\n") and rest_of(streams[1], b'"ready"')
-    logins = [stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
-              for _ in range(400)]
+    logins = [
+        stack.enter_context(socket.create_connection(("127.0.0.1", node.resp))) for _ in range(400)
+    ]
     for number, link in enumerate(logins[1:]):
         link.sendall(f"auth user-{number} guess\r\n".encode())
     set_grants(node, None)
@@ -165,7 +195,8 @@ def test_a_revoked_tracking_client_gets_no_more_invalidations(node, stack):
 
 
 def test_a_node_that_was_cut_off_does_nothing_for_a_user_who_was_deleted_meanwhile(
-        directory, tmp_path, keep, stack):
+    directory, tmp_path, keep, stack
+):
     def ask(node, method, path, body=None, secret=BASIC):
         return node.client(60).call(method, path, body, {"Authorization": secret})
 
@@ -188,11 +219,13 @@ def test_a_node_that_was_cut_off_does_nothing_for_a_user_who_was_deleted_meanwhi
     assert ask(cut_off, "PUT", "/v1/kv/key", "old").ok
     cluster.wait(lambda: "" if ask(cut_off, "GET", "/v1/kv/key?consistency=eventual").ok else "no")
     network.isolate(cut_off.number)
-    requests = [(cut_off, "PUT", "/access/users/mallory?timeout=50s", user),
-                (cut_off, "PUT", "/v1/kv/written?timeout=50s", "value"),
-                (cut_off, "GET", "/v1/kv/key?timeout=50s"),
-                (cut_off, "GET", "/v1/kv/key?timeout=50s&consistency=follower"),
-                (cut_off, "GET", "/v1/kv/key?consistency=eventual")]
+    requests = [
+        (cut_off, "PUT", "/access/users/mallory?timeout=50s", user),
+        (cut_off, "PUT", "/v1/kv/written?timeout=50s", "value"),
+        (cut_off, "GET", "/v1/kv/key?timeout=50s"),
+        (cut_off, "GET", "/v1/kv/key?timeout=50s&consistency=follower"),
+        (cut_off, "GET", "/v1/kv/key?consistency=eventual"),
+    ]
     for request in ("DELETE", "/access/users/ann", None), ("PUT", "/v1/kv/key", "secret"):
         cluster.wait(lambda: "" if ask(first, *request, root).status in (200, 404) else "no leader")
     with concurrent.futures.ThreadPoolExecutor() as pool:
@@ -200,8 +233,10 @@ def test_a_node_that_was_cut_off_does_nothing_for_a_user_who_was_deleted_meanwhi
         time.sleep(11)
         late = pool.submit(attack)
         with open_socket_in(cut_off.namespace)(("127.0.0.1", cut_off.resp), 60) as link:
-            link.sendall(f'auth ann "{PASSWORD}"\r\nclient kill user ann\r\nmulti\r\nget key\r\n'
-                         'set written value\r\nexec\r\nquit\r\n'.encode())
+            link.sendall(
+                f'auth ann "{PASSWORD}"\r\nclient kill user ann\r\nmulti\r\nget key\r\n'
+                "set written value\r\nexec\r\nquit\r\n".encode()
+            )
             assert b"-CLUSTERDOWN" in rest_of(link, b"-CLUSTERDOWN")
             assert ask(cut_off, "GET", "/metrics").ok
             log = "/cluster/backup/log?group=1&after=1&through=2&survivor=true"
@@ -218,18 +253,36 @@ def test_a_node_that_was_cut_off_does_nothing_for_a_user_who_was_deleted_meanwhi
 
 
 # An operator needs these routes during an outage. They return no stored data.
-DIAGNOSTICS = {"/", "/access/self", "/cluster/events", "/cluster/live", "/cluster/metrics",
-               "/cluster/status", "/docs", "/healthz", "/metrics", "/openapi.json",
-               "/ui/assets/{name}", "/ui/{view}", "/health", "/api/v1/health", "/api/status",
-               "/status", "/ui", "/ui/"}
+DIAGNOSTICS = {
+    "/",
+    "/access/self",
+    "/cluster/events",
+    "/cluster/live",
+    "/cluster/metrics",
+    "/cluster/status",
+    "/docs",
+    "/healthz",
+    "/metrics",
+    "/openapi.json",
+    "/ui/assets/{name}",
+    "/ui/{view}",
+    "/health",
+    "/api/v1/health",
+    "/api/status",
+    "/status",
+    "/ui",
+    "/ui/",
+}
 # These commands are diagnostics too, or only affect their own connection.
-LOCAL_COMMANDS = set("""
+LOCAL_COMMANDS = set(
+    """
     acl|genpass acl|whoami client|getname client|getredir client|id client|info client|no-touch
     client|reply client|setname client|trackinginfo command|count command|docs command|getkeys
     command|getkeysandflags command|info command|list echo hello info kv.slots kv.unwatch lastsave
     memory|stats module|list multi ping punsubscribe quit reset role select sunsubscribe time
     unsubscribe unwatch wait waitaof client|maint_notifications
-""".split())
+""".split()
+)
 
 
 def commands_that_succeed(stack, node):
@@ -256,6 +309,7 @@ def commands_that_succeed(stack, node):
 
 def statuses_of_all_routes(client):
     """Sends the example of each route of the API description."""
+
     def status_of(method, path, route):
         body = route.get("requestBody", {}).get("content", {}).get("application/json", {})
         example = body.get("example")
@@ -265,18 +319,28 @@ def statuses_of_all_routes(client):
             return reply.status_code
 
     with concurrent.futures.ThreadPoolExecutor(32) as pool:
-        calls = {(method, path): pool.submit(status_of, method, path, route)
-                 for path, routes in client.get("/openapi.json").json()["paths"].items()
-                 for method, route in routes.items() if path not in DIAGNOSTICS}
+        calls = {
+            (method, path): pool.submit(status_of, method, path, route)
+            for path, routes in client.get("/openapi.json").json()["paths"].items()
+            for method, route in routes.items()
+            if path not in DIAGNOSTICS
+        }
     return {name: call.result() for name, call in calls.items()}
 
 
-def test_a_node_with_a_halted_meta_group_does_nothing_for_a_deleted_user(directory, tmp_path, keep,
-                                                                         stack):
+def test_a_node_with_a_halted_meta_group_does_nothing_for_a_deleted_user(
+    directory, tmp_path, keep, stack
+):
     """Unlike a node that is cut off, this one can reach the leaders of all groups."""
+
     def client_of(node, secret):
-        return stack.enter_context(httpx.Client(base_url=f"http://127.0.0.1:{node.http}",
-                                                headers={"Authorization": secret}, timeout=60))
+        return stack.enter_context(
+            httpx.Client(
+                base_url=f"http://127.0.0.1:{node.http}",
+                headers={"Authorization": secret},
+                timeout=60,
+            )
+        )
 
     cluster = stack.enter_context(Cluster(directory, settings={**STEADY, **secured(tmp_path)}))
     first, _, stale = nodes = list(cluster.nodes.values())
@@ -322,10 +386,25 @@ def test_the_root_token_can_back_up_a_node_that_has_no_quorum(directory, tmp_pat
         for node in nodes:
             node.kill()
         left.start()
-        backup = [BINARY, "backup", str(tmp_path / "rescue.qb"), "--survivor", "--node",
-                  f"127.0.0.1:{left.http}"]
-        cluster.wait(lambda: subprocess.run(backup, env={**os.environ, "QUORATE_TOKEN": ROOT},
-                                            capture_output=True, check=False).returncode or "")
+        backup = [
+            BINARY,
+            "backup",
+            str(tmp_path / "rescue.qb"),
+            "--survivor",
+            "--node",
+            f"127.0.0.1:{left.http}",
+        ]
+        cluster.wait(
+            lambda: (
+                subprocess.run(
+                    backup,
+                    env={**os.environ, "QUORATE_TOKEN": ROOT},
+                    capture_output=True,
+                    check=False,
+                ).returncode
+                or ""
+            )
+        )
 
 
 def test_a_read_only_user_can_block_in_xread_on_thousands_of_streams(node):

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Access with missing, wrong and insufficient credentials, using Python's own TLS and HTTP."""
+
 import base64
 import http.client
 import json
@@ -57,7 +58,7 @@ def ask(node, method, path, body=None, **how):
         link.request(method, path, body, headers or {})
         answer = link.getresponse()
         return answer.status, answer.read()
-    except (ssl.SSLError, ConnectionError, http.client.RemoteDisconnected):
+    except ssl.SSLError, ConnectionError, http.client.RemoteDisconnected:
         return None, None
     finally:
         link.close()
@@ -92,8 +93,11 @@ def in_the_clear(node):
 def check_session_resumption(node, context):
     session = None
     for is_resumed in (False, True):
-        with context.wrap_socket(socket.create_connection(("127.0.0.1", node.resp), 60),
-                                 server_hostname="localhost", session=session) as link:
+        with context.wrap_socket(
+            socket.create_connection(("127.0.0.1", node.resp), 60),
+            server_hostname="localhost",
+            session=session,
+        ) as link:
             link.sendall(b"PING\r\n")
             assert (link.recv(100), link.session_reused) == (b"+PONG\r\n", is_resumed)
             session = link.session
@@ -101,15 +105,27 @@ def check_session_resumption(node, context):
 
 def resp_asks(node, authority, certificate=None, tries=3):
     """Returns the response of the Redis port to a client with this certificate."""
-    shown = {} if certificate is None else {"ssl_certfile": certificate / "client-ops.pem",
-                                            "ssl_keyfile": certificate / "client-ops.key"}
-    with redis.Redis(port=node.resp, socket_timeout=20, ssl=True, ssl_ca_certs=authority / "ca.pem",
-                     retry=Retry(ConstantBackoff(1), tries - 1),
-                     **{name: str(path) for name, path in shown.items()}) as client:
+    shown = (
+        {}
+        if certificate is None
+        else {
+            "ssl_certfile": certificate / "client-ops.pem",
+            "ssl_keyfile": certificate / "client-ops.key",
+        }
+    )
+    with redis.Redis(
+        port=node.resp,
+        socket_timeout=20,
+        ssl=True,
+        ssl_ca_certs=authority / "ca.pem",
+        retry=Retry(ConstantBackoff(1), tries - 1),
+        **{name: str(path) for name, path in shown.items()},
+    ) as client:
         return client.get("a")
 
 
 # ---- the port between nodes ---------------------------------------------------------------------
+
 
 def hello(sender):
     """As in docs/formats/rpc.md."""
@@ -166,8 +182,12 @@ def test_tls_admits_only_clients_with_a_trusted_certificate(directory, certifica
         for node in cluster.nodes.values():
             node.start()
         known = trusting(ours, ours)
-        wait_until(lambda: all(ask(node, "GET", "/readyz", context=known)[0] == 200
-                               for node in cluster.nodes.values()))
+        wait_until(
+            lambda: all(
+                ask(node, "GET", "/readyz", context=known)[0] == 200
+                for node in cluster.nodes.values()
+            )
+        )
         first, last = cluster.nodes[1], cluster.nodes[3]
         assert ask(first, "PUT", "/v1/kv/a", b"1", context=known)[0] == 200
         assert ask(last, "GET", "/v1/kv/a", context=known) == (200, b"1")
@@ -179,8 +199,15 @@ def test_tls_admits_only_clients_with_a_trusted_certificate(directory, certifica
         stranger = trusting(ours)
         stranger.load_cert_chain(other / "client-ops.pem", other / "client-ops.key")
         assert ask(first, "GET", "/v1/kv/a", context=stranger)[0] is None, "another authority"
-        refused = quorate("kv", "get", "a", "--node", f"127.0.0.1:{first.http}",
-                          "--tls-authority", str(ours / "ca.pem"))
+        refused = quorate(
+            "kv",
+            "get",
+            "a",
+            "--node",
+            f"127.0.0.1:{first.http}",
+            "--tls-authority",
+            str(ours / "ca.pem"),
+        )
         assert refused.returncode == 1 and "certificate" in refused.stderr, refused
         assert resp_asks(first, ours, ours) == b"1"
         check_session_resumption(first, known)
@@ -305,25 +332,51 @@ def test_access_control_admits_only_authorized_users(directory, root_token):
     with Cluster(directory, settings=settings) as cluster:
         for node in cluster.nodes.values():
             node.start()
-        wait_until(lambda: all(ask(node, "GET", "/readyz")[0] == 200
-                               for node in cluster.nodes.values()))
+        wait_until(
+            lambda: all(ask(node, "GET", "/readyz")[0] == 200 for node in cluster.nodes.values())
+        )
         first, last = cluster.nodes[1], cluster.nodes[3]
-        user = {"password": PASSWORD, "grants": [
-            {"service": "kv", "scope": "default", "prefix": "app/", "rights": ["read", "write"]},
-            {"service": "kv", "prefix": "drop/", "rights": ["write"]},
-            {"service": "queue", "prefix": "jobs/", "rights": ["write"]}]}
+        user = {
+            "password": PASSWORD,
+            "grants": [
+                {
+                    "service": "kv",
+                    "scope": "default",
+                    "prefix": "app/",
+                    "rights": ["read", "write"],
+                },
+                {"service": "kv", "prefix": "drop/", "rights": ["write"]},
+                {"service": "queue", "prefix": "jobs/", "rights": ["write"]},
+            ],
+        }
         assert ask(first, "PUT", "/access/users/ada", json.dumps(user), headers=root)[0] == 200
-        status, body = ask(first, "POST", "/access/tokens", json.dumps(
-            {"name": "ci", "ttl": "1h", "grants": [
-                {"service": "kv", "prefix": "app/", "rights": ["read"]}]}), headers=root)
+        status, body = ask(
+            first,
+            "POST",
+            "/access/tokens",
+            json.dumps(
+                {
+                    "name": "ci",
+                    "ttl": "1h",
+                    "grants": [{"service": "kv", "prefix": "app/", "rights": ["read"]}],
+                }
+            ),
+            headers=root,
+        )
         assert status == 200
         token = bearer(json.loads(body)["token"])
-        listed = quorate("token", "list", "--node", f"127.0.0.1:{first.http}", "--token",
-                         f"@{root_token}")
+        listed = quorate(
+            "token", "list", "--node", f"127.0.0.1:{first.http}", "--token", f"@{root_token}"
+        )
         assert re.search(r"^ci  until \d{4}-\d\d-\d\dT[0-9:]{8}Z$", listed.stdout, re.M), listed
         ada = basic("ada", PASSWORD)
-        wait_until(lambda: all(ask(node, "GET", "/access/self", headers=who)[0] == 200
-                               for node in (first, last) for who in (ada, token)))
+        wait_until(
+            lambda: all(
+                ask(node, "GET", "/access/self", headers=who)[0] == 200
+                for node in (first, last)
+                for who in (ada, token)
+            )
+        )
 
         many = json.dumps({"items": [{"key": "app/1", "value": "1"}, {"key": "b", "value": "2"}]})
         scan, everything = (json.dumps({"prefix": prefix}) for prefix in ("app/", "ap"))
@@ -443,8 +496,9 @@ def test_the_lock_command_reports_missing_rights_on_the_owner_name(directory, ro
         node.start()
         wait_until(lambda: ask(node, "GET", "/readyz")[0] == 200)
         there = ["--node", f"127.0.0.1:{node.http}", "--token"]
-        token = quorate("token", "create", "ci", "--grant", "writer:lock:ci/", *there,
-                        f"@{root_token}").stdout.strip()
+        token = quorate(
+            "token", "create", "ci", "--grant", "writer:lock:ci/", *there, f"@{root_token}"
+        ).stdout.strip()
         refused = quorate("lock", "ci/a", *there, token, "--", "echo", "held")
         assert refused.returncode == 1 and "choose one with --owner NAME" in refused.stderr
         held = quorate("lock", "ci/a", "--owner", "ci/me", *there, token, "--", "echo", "held")
@@ -453,9 +507,19 @@ def test_the_lock_command_reports_missing_rights_on_the_owner_name(directory, ro
 
 def test_a_root_token_that_others_may_read_is_refused(directory, root_token):
     root_token.chmod(0o644)
-    done = quorate("server", "--data", directory + "/d", "--http-listen", "127.0.0.1:0",
-                   "--raft-listen", "127.0.0.1:0", "--access-control", "true",
-                   "--access-root-token-file", str(root_token))
+    done = quorate(
+        "server",
+        "--data",
+        directory + "/d",
+        "--http-listen",
+        "127.0.0.1:0",
+        "--raft-listen",
+        "127.0.0.1:0",
+        "--access-control",
+        "true",
+        "--access-root-token-file",
+        str(root_token),
+    )
     assert done.returncode != 0 and "chmod 600" in done.stderr, done
 
 
@@ -466,8 +530,13 @@ def test_a_new_node_serves_a_token_as_soon_as_it_is_ready(directory, root_token)
         node = cluster.nodes[1]
         node.start()
         wait_until(node.ready, pause=0.001)
-        _, created = ask(node, "POST", "/access/tokens", headers=bearer("r" * 48),
-                         body=json.dumps({"name": "app", "ttl": "1h", "grants": [grant]}))
+        _, created = ask(
+            node,
+            "POST",
+            "/access/tokens",
+            headers=bearer("r" * 48),
+            body=json.dumps({"name": "app", "ttl": "1h", "grants": [grant]}),
+        )
         token = json.loads(created)["token"]
         status, body = ask(node, "PUT", "/v1/kv/a", "1", headers=bearer(token))
         assert status == 200, body

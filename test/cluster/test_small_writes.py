@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Millions of single small writes must not slow down a restart, or the writes of other groups.
 With -s, the tests print their measurements, which are processor times."""
+
 import json
 import re
 import socket
@@ -42,8 +43,9 @@ def write_singly(node, count):
 def write_large(link, keys):
     for first in range(0, len(keys), 4):
         link.send_packed_command(
-            link.pack_commands([("SET", key, LARGE) for key in keys[first:first + 4]]))
-        for _ in keys[first:first + 4]:
+            link.pack_commands([("SET", key, LARGE) for key in keys[first : first + 4]])
+        )
+        for _ in keys[first : first + 4]:
             link.read_response()
 
 
@@ -58,8 +60,12 @@ def restart_seconds(cluster, node, count):
 def test_a_restart_takes_as_long_after_16_times_the_single_writes(cluster):
     node = cluster.nodes[1]
     write_large(redis.Connection(port=node.resp, socket_timeout=120), range(16_000))
-    subprocess.run([BINARY, "backup", "-", "--node", f"127.0.0.1:{node.http}"], check=True,
-                   stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)  # it takes a snapshot
+    subprocess.run(
+        [BINARY, "backup", "-", "--node", f"127.0.0.1:{node.http}"],
+        check=True,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+    )  # it takes a snapshot
     seconds, written = {}, 0
     for count in (250_000, 1_000_000, 4_000_000):
         write_singly(node, count - written)
@@ -92,6 +98,8 @@ def test_relocating_old_single_writes_hardly_slows_down_another_group(cluster, h
         has_moved = logged_bytes(node) - logged > 200 * (len(LARGE) + 500)
         costs[has_moved].append(seconds / 200 * 1e6)
     before, during = (statistics.mean(costs[is_moving]) for is_moving in (False, True))
-    print(f"a write of another group: {before:.0f} us; while entries move: {during:.0f} us, "
-          f"for {200 * len(costs[True]):,} writes")
+    print(
+        f"a write of another group: {before:.0f} us; while entries move: {during:.0f} us, "
+        f"for {200 * len(costs[True]):,} writes"
+    )
     assert during <= 1.5 * before

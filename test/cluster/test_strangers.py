@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nobody without credentials can stop a cluster from `quorate init`, and connections do not keep
 memory. With -s, the tests print their measurements."""
+
 import base64
 import collections
 import concurrent.futures
@@ -69,9 +70,17 @@ def restart(cluster, node):
 
 @contextlib.contextmanager
 def attacked(nodes, limit, addresses):
-    with subprocess.Popen([sys.executable, strangers.__file__, str(limit), str(addresses),
-                           *(node.host for node in nodes)],
-                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as attacker:
+    with subprocess.Popen(
+        [
+            sys.executable,
+            strangers.__file__,
+            str(limit),
+            str(addresses),
+            *(node.host for node in nodes),
+        ],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as attacker:
         assert attacker.stdout.readline() == b"started\n"
         yield attacker
         for name, counts in json.loads(attacker.communicate(timeout=60)[0]).items():
@@ -80,14 +89,20 @@ def attacked(nodes, limit, addresses):
 
 
 @pytest.mark.unsanitized
-@pytest.mark.parametrize("is_full, addresses", [
-    pytest.param(False, 1, id="quick"),
-    pytest.param(True, 1, id="one_address", marks=pytest.mark.soak),
-    pytest.param(True, len(strangers.ATTACKS), id="many_addresses", marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "is_full, addresses",
+    [
+        pytest.param(False, 1, id="quick"),
+        pytest.param(True, 1, id="one_address", marks=pytest.mark.soak),
+        pytest.param(True, len(strangers.ATTACKS), id="many_addresses", marks=pytest.mark.soak),
+    ],
+)
 def test_a_cluster_keeps_working_under_all_attacks_and_a_restart(directory, is_full, addresses):
     seconds, limit = (60, 10_000) if is_full else (2, 100)
-    with (concurrent.futures.ThreadPoolExecutor() as pool,
-          secure_cluster(directory, 3, {} if is_full else STEADY) as cluster):
+    with (
+        concurrent.futures.ThreadPoolExecutor() as pool,
+        secure_cluster(directory, 3, {} if is_full else STEADY) as cluster,
+    ):
         if is_full:
             wait_for_balanced_leaders(cluster.nodes[1])
         nodes = sorted(cluster.running(), key=cluster.followers().count)  # the leader is first
@@ -106,17 +121,26 @@ def test_a_cluster_keeps_working_under_all_attacks_and_a_restart(directory, is_f
             for node in nodes:
                 assert node.ready() and node.status()
                 node.log_in().close()
-            cluster.wait(lambda: "" if "last_address=127.66." in restarted.log_text()
-                         else "the attack is not logged")
+            cluster.wait(
+                lambda: (
+                    ""
+                    if "last_address=127.66." in restarted.log_text()
+                    else "the attack is not logged"
+                )
+            )
             cores = cpu_seconds(attacker) / (time.monotonic() - begun)
         # The restarted node hands over each of its groups, and later gets it back.
-        elections = sum(max(0, new - old - 2 * (leader == restarted.number))
-                        for (leader, old), (_, new) in zip(before, leaderships(nodes[0])))
+        elections = sum(
+            max(0, new - old - 2 * (leader == restarted.number))
+            for (leader, old), (_, new) in zip(before, leaderships(nodes[0]))
+        )
         growth = max(memory_mib(node, "VmHWM") - mib for node, mib in zip(nodes, resident))
-        print(f"nodes that exit: {exits}; elections besides those of the restart: {elections}\n"
-              f"write rate: {rate / quiet_rate:.2f} ({rate:.0f}/s against {quiet_rate:.0f}/s)\n"
-              f"the restarted node is ready after: {ready_after:.1f} s\n"
-              f"growth of a node's memory: {growth} MiB\nthe attackers used {cores:.2f} cores")
+        print(
+            f"nodes that exit: {exits}; elections besides those of the restart: {elections}\n"
+            f"write rate: {rate / quiet_rate:.2f} ({rate:.0f}/s against {quiet_rate:.0f}/s)\n"
+            f"the restarted node is ready after: {ready_after:.1f} s\n"
+            f"growth of a node's memory: {growth} MiB\nthe attackers used {cores:.2f} cores"
+        )
         assert growth <= 256
         for node in nodes:
             assert node.log_text().count("port=raft") <= 3 + (time.monotonic() - begun) / 10
@@ -131,6 +155,7 @@ def log_in_together(node, count, at_once, stack):
             yield from link.connect((node.host, RESP))
             yield from link.start_tls()
             assert (yield from link.ask(f"AUTH {node.token}\r\n".encode())) == b"+OK\r\n"
+
     strangers.run([log_in() for _ in range(at_once)])
 
 
@@ -145,8 +170,10 @@ def test_a_storm_of_logins_causes_no_election_and_keeps_no_memory(directory, at_
         before, resident, begun = leaderships(node), memory_mib(node), time.monotonic()
         with contextlib.ExitStack() as stack:
             log_in_together(node, 5_000, at_once, stack)
-            print(f"5,000 logins: {time.monotonic() - begun:.1f} s, "
-                  f"from {resident} to {memory_mib(node)} MiB")
+            print(
+                f"5,000 logins: {time.monotonic() - begun:.1f} s, "
+                f"from {resident} to {memory_mib(node)} MiB"
+            )
         wait_for_memory(cluster, node, resident + 64)
         time.sleep(1)
         print(f"after they have closed: {memory_mib(node)} MiB")
@@ -161,8 +188,11 @@ def guess_passwords(source, target, counts, stop):
             yield from link.start_tls()
             while not stop.is_set():
                 guess = base64.b64encode(b"ada:" + os.urandom(6).hex().encode())
-                request = (b"AUTH ada %s\r\n" if target[1] == RESP else
-                           b"GET /v1/kv/a HTTP/1.1\r\nHost: x\r\nAuthorization: Basic %s\r\n\r\n")
+                request = (
+                    b"AUTH ada %s\r\n"
+                    if target[1] == RESP
+                    else b"GET /v1/kv/a HTTP/1.1\r\nHost: x\r\nAuthorization: Basic %s\r\n\r\n"
+                )
                 if not (yield from link.ask(request % guess)):
                     break
         yield time.monotonic() + 0.2
@@ -175,9 +205,14 @@ def test_wrong_passwords_from_many_addresses_delay_no_health_check_and_no_token(
     with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
         node = stack.enter_context(secure_cluster(directory, 1, {})).nodes[1]
         stack.callback(stop.set)
-        pool.submit(strangers.run, [
-            guess_passwords(f"127.66.1.{address}", (node.host, port), counts, stop)
-            for address in range(1, 65) for port in (RESP, HTTP)])
+        pool.submit(
+            strangers.run,
+            [
+                guess_passwords(f"127.66.1.{address}", (node.host, port), counts, stop)
+                for address in range(1, 65)
+                for port in (RESP, HTTP)
+            ],
+        )
         slowest, end = collections.defaultdict(float), time.monotonic() + 40
         while time.monotonic() < end:
             time.sleep(0.5)
@@ -185,8 +220,10 @@ def test_wrong_passwords_from_many_addresses_delay_no_health_check_and_no_token(
                 begun = time.monotonic()
                 assert probe() is not None
                 slowest[name] = max(slowest[name], time.monotonic() - begun)
-        print(f"beside {counts['responses']} wrong passwords, the slowest /healthz took "
-              f"{slowest['/healthz']:.2f} s, and the slowest login {slowest['login']:.2f} s")
+        print(
+            f"beside {counts['responses']} wrong passwords, the slowest /healthz took "
+            f"{slowest['/healthz']:.2f} s, and the slowest login {slowest['login']:.2f} s"
+        )
         assert counts["responses"] >= 128 and slowest["/healthz"] <= 0.5 and slowest["login"] <= 1
 
 
@@ -200,8 +237,11 @@ def test_no_port_accepts_an_expensive_key_exchange_or_decompresses_for_a_strange
                     link.sendall(strangers.client_hello(group))
                     assert link.recv(1) == record
         # A node that decompressed this body would find that it is truncated.
-        assert node.get("/healthz", body=gzip.compress(bytes(1 << 20))[:-10],
-                        headers={"Content-Encoding": "gzip"})
+        assert node.get(
+            "/healthz",
+            body=gzip.compress(bytes(1 << 20))[:-10],
+            headers={"Content-Encoding": "gzip"},
+        )
 
 
 def test_connections_without_a_login_are_displaced_and_time_out(directory, timed):

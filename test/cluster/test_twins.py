@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Two processes with the same node id, as when a configuration is copied to a second machine."""
+
 import time
 
 from client import Lost, NotSent
@@ -21,7 +22,7 @@ def acknowledges(node, key):
     client = node.client(1.0)
     try:
         return client.put(f"/v1/kv/{key}", b"lost?").ok
-    except (NotSent, Lost):
+    except NotSent, Lost:
         return False
     finally:
         client.close()

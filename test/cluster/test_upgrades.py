@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The status shows versions and levels, and a node never skips a command that it does not know."""
+
 import http.server
 import json
 import pathlib
@@ -20,36 +21,61 @@ def test_a_new_cluster_has_the_newest_format_level_and_finalize_needs_all_nodes(
     level = status["format_level"]
     assert status["upgrade"] == "finalized"
     assert {(n["version"], n["format_level"]) for n in status["nodes"]} == {
-        (status["version"], level)}
+        (status["version"], level)
+    }
     metrics = node.client().get("/metrics").body.decode()
     assert f"quorate_cluster_format_level {level}\n" in metrics
     assert f"quorate_node_format_level {level}\n" in metrics
     shown = quorate(node, "cluster", "status").stdout
     assert f"format level {level} is active\n" in shown and "VERSION" in shown
     assert quorate(node, "cluster", "upgrade", "finalize").stdout == (
-        f"finalized: format level {level} is active\n")
+        f"finalized: format level {level} is active\n"
+    )
 
     cluster.nodes[3].kill()
     refused = quorate(node, "cluster", "upgrade", "finalize")
     assert refused.returncode != 0 and "node 3 does not respond" in refused.stderr
 
 
-@pytest.mark.parametrize("level, advice", [(3, "run release 0.3.0 on all nodes"),
-                                           (255, "start the release that the other nodes run")])
+@pytest.mark.parametrize(
+    "level, advice",
+    [(3, "run release 0.3.0 on all nodes"), (255, "start the release that the other nodes run")],
+)
 def test_a_node_does_not_join_a_cluster_of_an_unsupported_level(tmp_path, level, advice):
     class Seed(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            body = json.dumps({"cluster_id": "1", "groups": [{}, {}], "partitions": 1,
-                               "ready": True, "format_level": level}).encode()
+            body = json.dumps(
+                {
+                    "cluster_id": "1",
+                    "groups": [{}, {}],
+                    "partitions": 1,
+                    "ready": True,
+                    "format_level": level,
+                }
+            ).encode()
             self.send_response(200)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
             self.wfile.write(body)
+
     with http.server.HTTPServer(("127.0.0.1", free_port()), Seed) as seed:
         threading.Thread(target=seed.serve_forever, daemon=True).start()
-        done = subprocess.run([BINARY, "server", "--node", "2", "--data", tmp_path / "data",
-                               "--cluster-join", f"127.0.0.1:{seed.server_port}"],
-                              capture_output=True, text=True, timeout=60, check=False)
+        done = subprocess.run(
+            [
+                BINARY,
+                "server",
+                "--node",
+                "2",
+                "--data",
+                tmp_path / "data",
+                "--cluster-join",
+                f"127.0.0.1:{seed.server_port}",
+            ],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
         seed.shutdown()
     assert done.returncode != 0 and advice in done.stderr, done.stderr
     assert not (tmp_path / "data").exists()
@@ -81,8 +107,13 @@ def restart_without_hincrbyfloat(cluster, node, directory):
 def lead_all_groups(cluster, node):
     for group in range(1, GROUPS + 1):
         assert quorate(node, "cluster", "pin", str(group), str(node.number)).returncode == 0
-    cluster.wait(lambda: "" if all(cluster.leader(group) is node for group in range(1, GROUPS + 1))
-                 else f"node {node.number} does not lead all groups")
+    cluster.wait(
+        lambda: (
+            ""
+            if all(cluster.leader(group) is node for group in range(1, GROUPS + 1))
+            else f"node {node.number} does not lead all groups"
+        )
+    )
 
 
 def test_a_leader_refuses_a_forwarded_command_that_it_cannot_decode(steady, tmp_path):

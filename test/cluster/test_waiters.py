@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A client that waits is served alike at every node, and is told when its node is cut off."""
+
 import binascii
 import itertools
 import resource
@@ -66,8 +67,11 @@ def own_nodes(directory, keep):
 def test_an_idle_watch_ends_when_its_keyspace_is_dropped(nodes):
     name, client = name_in(KEYS_GROUP), nodes["leader"].client(60)
     assert client.post("/v1/keyspaces", {"name": name, "partitions": GROUPS}).ok
-    watches = [watch(node, f"/v1/kv:watch?keyspace={name}&prefix={n}")
-               for node in nodes.values() for n in range(3)]
+    watches = [
+        watch(node, f"/v1/kv:watch?keyspace={name}&prefix={n}")
+        for node in nodes.values()
+        for n in range(3)
+    ]
     assert client.call("DELETE", f"/v1/keyspaces/{name}").ok
     for events in watches:
         assert next(event for event in events if "error" in event)["error"]["code"] == "not_found"
@@ -92,6 +96,7 @@ def test_at_the_memory_limit_every_node_overwrites_a_value(own_nodes):
             return not connect(node).set(name_in(KEYS_GROUP), "x")
         except redis.OutOfMemoryError:
             return True
+
     for node in own_nodes.values():
         wait_until(lambda node=node: is_refused(node))
         assert connect(node).set("small", "abcde")
@@ -103,10 +108,15 @@ def test_at_the_memory_limit_every_node_overwrites_a_value(own_nodes):
 def test_consumers_receive_from_other_partitions_while_partition_0_has_no_leader(directory, keep):
     with Cluster(directory, 5, SETTINGS) as cluster:
         cluster.start()
-        replicas = {group: {node for node in cluster.running() if node.has_replica(group)}
-                    for group in range(1, GROUPS + 1)}
-        dead = next(set(pair) for pair in itertools.combinations(replicas[1], 2)
-                    if any(len(nodes - set(pair)) > 1 for nodes in replicas.values()))
+        replicas = {
+            group: {node for node in cluster.running() if node.has_replica(group)}
+            for group in range(1, GROUPS + 1)
+        }
+        dead = next(
+            set(pair)
+            for pair in itertools.combinations(replicas[1], 2)
+            if any(len(nodes - set(pair)) > 1 for nodes in replicas.values())
+        )
         name, producer = name_in(1), connect(next(iter(dead)))
         producer.execute_command("QUEUE.CONFIGURE", name, "PARTITIONS", GROUPS)
         for number in range(10 * GROUPS):
@@ -136,9 +146,11 @@ def test_waiting_clients_are_served_at_a_follower_whose_disk_hangs(directory, ke
         subscriber.read_response()
         keys = watch(node, "/v1/kv:watch?prefix=key")
         locks = watch(node, "/v1/locks:watch?name=lock")
-        blocked = [send(node, "BLPOP", "list", 0),
-                   send(node, "QUEUE.CONSUME", "q", "WAIT", 600_000),
-                   send(node, "LOCK.ACQUIRE", "lock", "EXCLUSIVE", "waiter", "WAIT", 600_000)]
+        blocked = [
+            send(node, "BLPOP", "list", 0),
+            send(node, "QUEUE.CONSUME", "q", "WAIT", 600_000),
+            send(node, "LOCK.ACQUIRE", "lock", "EXCLUSIVE", "waiter", "WAIT", 600_000),
+        ]
         wait_until(lambda: other.client(60).get("/v1/locks/lock").json()["waiter_count"] == 1)
 
         machines[node].make_syncs_take(3_600)
@@ -147,8 +159,13 @@ def test_waiting_clients_are_served_at_a_follower_whose_disk_hangs(directory, ke
         if node.status(10) is None:
             pytest.skip("unsupported here: without io_uring, a node hangs with its disk")
         begun = time.monotonic()
-        for command in (("SET", "key", 1), ("PUBLISH", "channel", "m"), ("RPUSH", "list", "e"),
-                        ("QUEUE.PRODUCE", "q", "m"), ("LOCK.RELEASE", "lock", "holder")):
+        for command in (
+            ("SET", "key", 1),
+            ("PUBLISH", "channel", "m"),
+            ("RPUSH", "list", "e"),
+            ("QUEUE.PRODUCE", "q", "m"),
+            ("LOCK.RELEASE", "lock", "holder"),
+        ):
             client.execute_command(*command)
         assert tracker.can_read(120) and subscriber.read_response()[2] == b"m"
         assert all(connection.read_response() for connection in blocked)
@@ -171,10 +188,15 @@ def test_all_waits_end_at_nodes_that_hear_from_no_leader(own_nodes):
         watches += [watch(node, "/v1/kv:watch"), watch(node, "/v1/locks:watch?name=other")]
         tracking = send(node, "CLIENT", "TRACKING", "ON")
         assert tracking.read_response() == b"OK"
-        closed += [tracking, send(node, "BLPOP", "list", 0),
-                   send(node, "XREAD", "BLOCK", 0, "STREAMS", "stream", "$")]
-        failed += [send(node, "QUEUE.CONSUME", name_in(KEYS_GROUP), "WAIT", 600_000),
-                   send(node, "LOCK.ACQUIRE", "lock", "EXCLUSIVE", node.number, "WAIT", 600_000)]
+        closed += [
+            tracking,
+            send(node, "BLPOP", "list", 0),
+            send(node, "XREAD", "BLOCK", 0, "STREAMS", "stream", "$"),
+        ]
+        failed += [
+            send(node, "QUEUE.CONSUME", name_in(KEYS_GROUP), "WAIT", 600_000),
+            send(node, "LOCK.ACQUIRE", "lock", "EXCLUSIVE", node.number, "WAIT", 600_000),
+        ]
     wait_until(lambda: http_client.get("/v1/locks/lock").json()["waiter_count"] == 2)
     time.sleep(1)
     for node in own_nodes.values():
@@ -182,12 +204,12 @@ def test_all_waits_end_at_nodes_that_hear_from_no_leader(own_nodes):
     # One at a time, so that the survivor has no majority in any group.
     for at, node in enumerate(survivors):
         node.resume()
-        for events in [*watches[2 * at:2 * at + 2], runs[at]]:
+        for events in [*watches[2 * at : 2 * at + 2], runs[at]]:
             assert next(event for event in events if "error" in event)["error"]["retry"] == "safe"
-        for connection in closed[3 * at:3 * at + 3]:
+        for connection in closed[3 * at : 3 * at + 3]:
             with pytest.raises(redis.ConnectionError):
                 connection.read_response()
-        for connection in failed[2 * at:2 * at + 2]:
+        for connection in failed[2 * at : 2 * at + 2]:
             with pytest.raises(redis.ResponseError):
                 connection.read_response()
         assert node.client(60).get("/v1/kv:watch").status == 503
@@ -220,17 +242,23 @@ def test_idle_waiters_cost_little_at_a_node_without_a_replica_and_at_the_leader(
         while time.monotonic() < end:
             client.set("other", "x")
             time.sleep(pause)
-        return [round((cpu_seconds(each.process) - start) / seconds, 3)
-                for each, start in zip(measured, before)]
+        return [
+            round((cpu_seconds(each.process) - start) / seconds, 3)
+            for each, start in zip(measured, before)
+        ]
+
     base = shares(seconds)
     print("\nwithout waiters: idle", base, "beside writes", shares(0.005))
     for _ in range(each):
         name = name_in(KEYS_GROUP)
         client.execute_command("LOCK.ACQUIRE", name, "EXCLUSIVE", "holder", "LEASE", 600_000)
-        waiters += [send(node, "LOCK.ACQUIRE", name, "EXCLUSIVE", name, "WAIT", 600_000),
-                    send(node, "QUEUE.CONSUME", name, "WAIT", 600_000),
-                    send(node, "BLPOP", name, 0), watch(node, f"/v1/kv:watch?prefix={name}/"),
-                    watch(node, f"/v1/kv:watch?prefix={name}.")]
+        waiters += [
+            send(node, "LOCK.ACQUIRE", name, "EXCLUSIVE", name, "WAIT", 600_000),
+            send(node, "QUEUE.CONSUME", name, "WAIT", 600_000),
+            send(node, "BLPOP", name, 0),
+            watch(node, f"/v1/kv:watch?prefix={name}/"),
+            watch(node, f"/v1/kv:watch?prefix={name}."),
+        ]
     time.sleep(3)
     idle = shares(seconds)
     print(len(waiters), "waiters: idle", idle, "beside writes", shares(0.005))

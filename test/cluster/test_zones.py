@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Zone failures, nodes that stay down, and reads in a minority partition."""
+
 import contextlib
 import re
 import socket
@@ -17,9 +18,17 @@ def test_nine_nodes_keep_every_group_available_when_any_zone_fails(directory):
     settings = {**in_zones(zones), "cluster.replication": 3}
     with Cluster(directory, count=9, settings=settings) as cluster:
         cluster.start()
-        wait_for_status(cluster, lambda status: not status["warnings"] and all(
-            2 * [zones[voter - 1] for voter in each].count(zone) < len(each)
-            for each in voters(status) for zone in "abc"))
+        wait_for_status(
+            cluster,
+            lambda status: (
+                not status["warnings"]
+                and all(
+                    2 * [zones[voter - 1] for voter in each].count(zone) < len(each)
+                    for each in voters(status)
+                    for zone in "abc"
+                )
+            ),
+        )
         cluster.wait_healthy()
         with Load(cluster) as load:
             for zone in "abc":
@@ -38,14 +47,21 @@ def test_nine_nodes_keep_every_group_available_when_any_zone_fails(directory):
 def test_a_zone_that_holds_a_majority_is_reported_until_a_third_zone_joins(directory):
     with Cluster(directory, settings=in_zones("aabc")) as cluster:
         node = cluster.start().nodes[3]
-        wait_for_line(cluster, node,
-                      "WARNING: If zone a fails, groups 0,1,2,3,4 will have no majority.")
+        wait_for_line(
+            cluster, node, "WARNING: If zone a fails, groups 0,1,2,3,4 will have no majority."
+        )
         assert 'quorate_groups_at_risk{zone="a",host=""} 5' in metrics_of(node)
         cluster.join(4)
-        wait_for_status(cluster, lambda status: not status["warnings"] and all(
-            len(each) == 3 and {3, 4} < set(each) for each in voters(status)))
-        cluster.wait(lambda: "it is exposed" if "quorate_groups_at_risk" in metrics_of(node)
-                     else "")
+        wait_for_status(
+            cluster,
+            lambda status: (
+                not status["warnings"]
+                and all(len(each) == 3 and {3, 4} < set(each) for each in voters(status))
+            ),
+        )
+        cluster.wait(
+            lambda: "it is exposed" if "quorate_groups_at_risk" in metrics_of(node) else ""
+        )
 
 
 def test_leaders_move_to_the_first_preferred_zone_that_is_alive(directory):
@@ -79,8 +95,9 @@ def test_replicas_move_off_a_dead_node_and_back_when_it_returns(directory):
         wait_for_status(cluster.start(), lambda status: holds(status) > 0)
         with Load(cluster) as load:
             cluster.nodes[4].kill()
-            wait_for_status(cluster, lambda status: all(
-                sorted(each) == [1, 2, 3] for each in voters(status)))
+            wait_for_status(
+                cluster, lambda status: all(sorted(each) == [1, 2, 3] for each in voters(status))
+            )
             wait_for_line(cluster, cluster.nodes[1], "node 4 was down too long")
             cluster.nodes[3].kill()  # half of the groups would otherwise lose their majority
             load.wait_acknowledged(20)
@@ -92,9 +109,11 @@ def test_replicas_move_off_a_dead_node_and_back_when_it_returns(directory):
 
 
 def assert_strict_reads_fail(node):
-    for method, path, body in (("GET", "/v1/kv/a?consistency=linearizable&", None),
-                               ("GET", "/v1/caches/default/a?", None),
-                               ("GET", "/v1/queues/a?", None)):
+    for method, path, body in (
+        ("GET", "/v1/kv/a?consistency=linearizable&", None),
+        ("GET", "/v1/caches/default/a?", None),
+        ("GET", "/v1/queues/a?", None),
+    ):
         assert node.client(30).call(method, path + "timeout=200ms", body).status >= 500, path
     done = quorate(node, "kv", "get", "a", "--timeout", "300ms")
     assert (done.returncode, done.stdout) == (3, "")
@@ -120,6 +139,7 @@ def test_a_minority_serves_reads_only_if_configured_and_marks_them_stale(directo
             answer = reads(cluster.nodes[1])
             marked = answer.body == b"1" and answer.headers["Quorate-Possibly-Old"] == "true"
             return "" if marked else f"node 1 responds {answer} {answer.headers}"
+
         cluster.wait(look)
         concord = cluster.nodes[1].client(30).get("/api/v1/kv/a")
         assert concord.json()["data"] == {"value": 1} and concord.headers["Quorate-Possibly-Old"]

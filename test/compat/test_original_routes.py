@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the routes of the five original systems (src/compat), each time at several nodes."""
+
 import concurrent.futures
 import datetime
 import json
@@ -18,8 +19,16 @@ from waiting import wait_until
 from workers import Worker
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-VALUES = ["1.50", "123456789012345678901234567890", "null", "false", "[]", '"12"', '""',
-          r'{"value": [1, {"a": "},\":\\"}], "b": "é"}']
+VALUES = [
+    "1.50",
+    "123456789012345678901234567890",
+    "null",
+    "false",
+    "[]",
+    '"12"',
+    '""',
+    r'{"value": [1, {"a": "},\":\\"}], "b": "é"}',
+]
 
 
 def connect(node, **options):
@@ -52,6 +61,7 @@ def post(client, path, **fields):
 
 
 # ---- routes of several systems ------------------------------------------------------------------
+
 
 @pytest.mark.parametrize("value", VALUES)
 def test_a_value_or_message_comes_back_as_the_json_that_was_sent(nodes, value):
@@ -126,6 +136,7 @@ def test_every_route_checks_the_rights_of_a_token_or_api_key(directory, tmp_path
 
 # ---- Concord -------------------------------------------------------------------------------------
 
+
 def test_concord_stores_values_with_ttls(nodes):
     one, two, three = nodes
     assert ok(one.put("/api/v1/kv/a:1", json={"value": {"n": 1}, "ttl": 3000})) == {"status": "ok"}
@@ -151,7 +162,9 @@ def test_concord_has_batches_and_a_list(shared, nodes):
     assert post(one, "/api/v1/kv/bulk", operations=operations)["data"] == {"!1": "ok", "!2": "ok"}
     touches = [{"key": "!2", "ttl": 900}, {"key": "!none", "ttl": 900}]
     assert post(two, "/api/v1/kv/bulk/touch", operations=touches)["data"] == {
-        "!2": "ok", "!none": "not_found"}
+        "!2": "ok",
+        "!none": "not_found",
+    }
     found = post(three, "/api/v1/kv/bulk/get", keys=["!1", "!2", "!none"], with_ttl=True)["data"]
     assert found["!1"]["value"] is True and found["!1"]["ttl"] > 901 >= found["!2"]["ttl"]
     assert found["!none"] == {"status": "error", "error": "not_found"}
@@ -169,18 +182,32 @@ def test_concord_has_batches_and_a_list(shared, nodes):
 def test_the_elixir_example_defines_the_functions_of_concord(shared):
     redis.Redis(port=shared.nodes[1].resp).set("foreign", "not a term")
     ports = [1, shared.followers()[0].resp]  # nothing listens at the first
-    variables = {"CONCORD_NODES": ",".join(f"127.0.0.1:{port}" for port in ports),
-                 "EXPECTED_LEADER": f"127.0.0.1:{shared.wait_settled().leader().resp}"}
-    subprocess.run(["elixir", "-r", "examples/concord.exs", "test/compat/concord_test.exs"],
-                   cwd=ROOT, env={**os.environ, **variables}, timeout=300, check=True)
+    variables = {
+        "CONCORD_NODES": ",".join(f"127.0.0.1:{port}" for port in ports),
+        "EXPECTED_LEADER": f"127.0.0.1:{shared.wait_settled().leader().resp}",
+    }
+    subprocess.run(
+        ["elixir", "-r", "examples/concord.exs", "test/compat/concord_test.exs"],
+        cwd=ROOT,
+        env={**os.environ, **variables},
+        timeout=300,
+        check=True,
+    )
 
 
 # ---- the synchronization system with the MESI cache ----------------------------------------------
 
+
 def test_the_mesi_system_waits_for_a_conflicting_lock(nodes):
     def acquire(node, client, kind, timeout):
-        return post(node, "/api/lock/acquire", resource_id="b", client_id=client, lock_type=kind,
-                    timeout=timeout)["success"]
+        return post(
+            node,
+            "/api/lock/acquire",
+            resource_id="b",
+            client_id=client,
+            lock_type=kind,
+            timeout=timeout,
+        )["success"]
 
     def release(client):
         return post(nodes[1], "/api/lock/release", resource_id="b", client_id=client)["success"]
@@ -197,8 +224,12 @@ def test_the_mesi_system_waits_for_a_conflicting_lock(nodes):
         assert (status()["lock_type"], status()["holders"]) == ("shared", ["ada", "bob"])
         assert release("ada") and release("bob") and waiter.result()
     assert (status()["lock_type"], status()["holders"]) == ("exclusive", ["eve"])
-    wait_until(lambda: ok(nodes[0].get("/api/status"))["lock_manager"] == {
-        "total_locks": 1, "waiting_count": 0})
+    wait_until(
+        lambda: (
+            ok(nodes[0].get("/api/status"))["lock_manager"]
+            == {"total_locks": 1, "waiting_count": 0}
+        )
+    )
     assert release("eve") and not release("eve")
 
 
@@ -213,8 +244,10 @@ def test_the_mesi_system_acknowledges_a_message_by_its_id_alone(nodes):
     message = dequeue()["message"]
     assert (message["payload"], message["retries"]) == ({"n": 1}, 0)
     assert dequeue()["message"] is None
-    acks = [post(nodes[2], "/api/queue/ack", message_id=each)["success"]
-            for each in ("1", message["message_id"] + "x", *[message["message_id"]] * 2)]
+    acks = [
+        post(nodes[2], "/api/queue/ack", message_id=each)["success"]
+        for each in ("1", message["message_id"] + "x", *[message["message_id"]] * 2)
+    ]
     assert acks == [False, False, True, False]
     assert ok(nodes[0].get(f"/v1/queues/{name}"))["acknowledged"] == 1
 
@@ -223,8 +256,12 @@ def test_the_mesi_system_invalidates_a_cached_value_on_all_nodes(nodes):
     post(nodes[0], "/api/cache/put", key="b", value="old")
     before = ok(nodes[1].get("/api/cache/stats"))
     wait_until(lambda: ok(nodes[1].get("/api/cache/get/b"))["state"] == "S")
-    wait_until(lambda: ok(nodes[1].get("/api/cache/get/b"))["value"] == "old"
-               and ok(nodes[1].get("/api/cache/stats"))["hits"] > before["hits"])
+    wait_until(
+        lambda: (
+            ok(nodes[1].get("/api/cache/get/b"))["value"] == "old"
+            and ok(nodes[1].get("/api/cache/stats"))["hits"] > before["hits"]
+        )
+    )
     stats = ok(nodes[1].get("/api/cache/stats"))
     assert stats["hit_rate"] == pytest.approx(stats["hits"] / (stats["hits"] + stats["misses"]))
     assert 0 < stats["size"] <= stats["capacity"]
@@ -233,6 +270,7 @@ def test_the_mesi_system_invalidates_a_cached_value_on_all_nodes(nodes):
 
 
 # ---- the synchronization system with the Locust test ---------------------------------------------
+
 
 def test_the_locust_system_denies_a_conflicting_lock_at_once(nodes):
     def lock(owner, mode):
@@ -251,7 +289,10 @@ def test_the_locust_system_denies_a_conflicting_lock_at_once(nodes):
     assert listed() == {"mode": "X", "owners": ["ada"]}
     assert lock("ada", "X")["status"] == "granted"  # one unlock still releases it
     assert [unlock(owner) for owner in ("bob", "ada", "ada")] == [
-        "unlock_failed", "unlocked", "unlock_failed"]
+        "unlock_failed",
+        "unlocked",
+        "unlock_failed",
+    ]
     assert [lock(owner, "S")["status"] for owner in ("ada", "bob")] == ["granted", "granted_shared"]
     assert lock("eve", "X")["waiting_on"] == listed()["owners"] == ["ada", "bob"]
     assert unlock("ada") == unlock("bob") == "unlocked" and listed() is None
@@ -275,8 +316,12 @@ def test_the_locust_system_delivers_a_message_once(nodes):
 
 def test_the_locust_system_says_whether_a_value_came_from_the_cache(shared, nodes):
     assert post(nodes[0], "/cache", key="c", value=1) == {"success": True, "key": "c", "value": 1}
-    assert ok(nodes[1].get("/cache/c")) == {"key": "c", "value": 1, "source": "redis",
-                                            "node_id": f"node-{shared.followers()[0].number}"}
+    assert ok(nodes[1].get("/cache/c")) == {
+        "key": "c",
+        "value": 1,
+        "source": "redis",
+        "node_id": f"node-{shared.followers()[0].number}",
+    }
     wait_until(lambda: ok(nodes[1].get("/cache/c"))["source"] == "cache")
     post(nodes[2], "/cache/c", value="new")
     assert ok(nodes[1].get("/cache/c"))["value"] == "new"
@@ -291,8 +336,9 @@ def test_the_locust_system_shows_its_hit_rate_in_per_cent(nodes):
     metrics = ok(nodes[1].get("/cache/metrics"))["metrics"]
     assert metrics["total_requests"] == metrics["hits"] + metrics["misses"]
     assert metrics["hits"] > 0 and metrics["current_size"] <= metrics["capacity"]
-    assert metrics["hit_rate"] == pytest.approx(100 * metrics["hits"] / metrics["total_requests"],
-                                                abs=0.01)
+    assert metrics["hit_rate"] == pytest.approx(
+        100 * metrics["hits"] / metrics["total_requests"], abs=0.01
+    )
 
 
 def test_the_locust_system_counts_the_cache_reads_of_the_leader(nodes):
@@ -309,6 +355,7 @@ def test_the_locust_system_counts_the_cache_reads_of_the_leader(nodes):
 
 # ---- the test coordinator ------------------------------------------------------------------------
 
+
 class Coordinator:
     def __init__(self, cluster):
         self.client = connect(cluster.followers()[0])
@@ -324,8 +371,12 @@ class Coordinator:
         """Lets the worker run one task, and returns the id of that task, or None."""
         self.takes += 1
         for task in post(self.client, f"/v1/workers/{worker}/take", number=self.takes)["tasks"]:
-            result = {"attempt": task["attempt"], "verdict": verdict, "value": '{"ms": 12}',
-                      "duration": "1500ms"}
+            result = {
+                "attempt": task["attempt"],
+                "verdict": verdict,
+                "value": '{"ms": 12}',
+                "duration": "1500ms",
+            }
             post(self.client, "/v1/attempts/report", results=[result])
             return task["name"]
         return None
@@ -333,8 +384,9 @@ class Coordinator:
 
 def test_the_coordinator_runs_tasks_by_priority_and_never_a_cancelled_one(steady):
     d = Coordinator(steady)
-    low, normal, high, cancelled = [d.submit(**fields) for fields in (
-        {"priority": 0}, {}, {"priority": 9}, {"priority": 10})]
+    low, normal, high, cancelled = [
+        d.submit(**fields) for fields in ({"priority": 0}, {}, {"priority": 9}, {"priority": 10})
+    ]
     post(d.client, f"/api/tasks/{cancelled}/cancel")
     assert d.client.post(f"/api/tasks/{cancelled}/cancel").status_code == 412
     assert d.client.post("/api/tasks/unknown/cancel").status_code == 404
@@ -342,27 +394,55 @@ def test_the_coordinator_runs_tasks_by_priority_and_never_a_cancelled_one(steady
     assert d.listed("status=pending&limit=2") == [low, normal]
     assert post(d.client, "/api/workers/register", worker_id="w")["worker_id"] == "w"
     assert [d.run_next("w", verdict) for verdict in ("passed", "failed", "passed", "passed")] == [
-        high, normal, low, None]
+        high,
+        normal,
+        low,
+        None,
+    ]
     assert [d.listed(f"status={status}") for status in ("completed", "failed", "cancelled")] == [
-        [low, high], [normal], [cancelled]]
+        [low, high],
+        [normal],
+        [cancelled],
+    ]
     assert d.listed("status=cancelled&limit=1") == [cancelled], "it reads on after a full page"
     task = ok(d.client.get(f"/api/tasks/{high}"))
-    times = [datetime.datetime.fromisoformat(task.pop(name)).timestamp()
-             for name in ("created", "started", "ended")]
+    times = [
+        datetime.datetime.fromisoformat(task.pop(name)).timestamp()
+        for name in ("created", "started", "ended")
+    ]
     assert times == sorted(times) and abs(times[0] - time.time()) < 600
-    assert task == {"task_id": high, "status": "completed", "worker_id": "w", "type": "test",
-                    "priority": 9, "result": {"ms": 12}, "execution_time_seconds": 1.5}
+    assert task == {
+        "task_id": high,
+        "status": "completed",
+        "worker_id": "w",
+        "type": "test",
+        "priority": 9,
+        "result": {"ms": 12},
+        "execution_time_seconds": 1.5,
+    }
     results = ok(d.client.get("/task_results"))["results"]
     assert [(each["task_id"], each["status"], each["result"]) for each in results] == [
-        (low, "completed", {"ms": 12}), (normal, "failed", {"ms": 12}),
-        (high, "completed", {"ms": 12})]
+        (low, "completed", {"ms": 12}),
+        (normal, "failed", {"ms": 12}),
+        (high, "completed", {"ms": 12}),
+    ]
     assert ok(d.client.get("/statistics")) == {
-        "tasks_pending": 0, "tasks_completed": 2, "tasks_failed": 1, "tasks_created": 4,
-        "workers_active": 1}
-    wait_until(lambda: ok(d.client.get("/status"))["tasks"] == {
-        "total": 4, "pending": 0, "running": 0, "completed": 2, "failed": 1, "cancelled": 1})
-    retried = [d.client.post("/api/tasks", json={"type": "a"}, headers={"Idempotency-Key": "k"})
-               for _ in range(2)]
+        "tasks_pending": 0,
+        "tasks_completed": 2,
+        "tasks_failed": 1,
+        "tasks_created": 4,
+        "workers_active": 1,
+    }
+    wait_until(
+        lambda: (
+            ok(d.client.get("/status"))["tasks"]
+            == {"total": 4, "pending": 0, "running": 0, "completed": 2, "failed": 1, "cancelled": 1}
+        )
+    )
+    retried = [
+        d.client.post("/api/tasks", json={"type": "a"}, headers={"Idempotency-Key": "k"})
+        for _ in range(2)
+    ]
     assert d.listed("status=pending") == [ok(retried[0])["task_id"]] == [ok(retried[1])["task_id"]]
 
 
@@ -371,16 +451,22 @@ def test_quorate_worker_runs_the_coordinators_tasks_with_a_command_and_no_others
     own = {"task_id": "own", "command": {"name": "benchmark"}, "priority": 9}
     post(d.client, "/api/tasks", **own)
     d.submit(task_id="plain", priority=8)
-    commands = [d.submit(command='test "$A $PWD" = "b /"', folder="/", environment={"A": "b"},
-                         **fields) for fields in (
-        {"task_id": "named"}, {"priority": 2}, {"requirements": {"hardware": ["linux"]}},
-        {"file": "model.bin", "format": "json", "config": {"a": 1}})]
+    commands = [
+        d.submit(command='test "$A $PWD" = "b /"', folder="/", environment={"A": "b"}, **fields)
+        for fields in (
+            {"task_id": "named"},
+            {"priority": 2},
+            {"requirements": {"hardware": ["linux"]}},
+            {"file": "model.bin", "format": "json", "config": {"a": 1}},
+        )
+    ]
     worker = Worker(steady, directory, "shell").start()
     try:
         wait_until(lambda: len(ok(d.client.get("/task_results"))["results"]) >= len(commands))
-        assert [(each["task_id"], each["status"], each.get("error")) for each in
-                ok(d.client.get("/task_results"))["results"]] == [
-            (task, "completed", None) for task in commands]
+        assert [
+            (each["task_id"], each["status"], each.get("error"))
+            for each in ok(d.client.get("/task_results"))["results"]
+        ] == [(task, "completed", None) for task in commands]
         assert "has no command" in ok(d.client.get("/api/tasks/plain"))["why"]
         retry = post(d.client, "/v1/runs/tasks/retry", tasks=[3])["run"]
         wait_until(lambda: ok(d.client.get(f"/v1/runs/{retry}"))["outcome"] == "passed")
@@ -402,9 +488,13 @@ def test_the_coordinator_gives_a_drained_worker_no_task(steady):
     task = d.submit()
     assert ok(d.client.get("/system_metrics")) == {
         "workers": [{"id": "new", "hardware_metrics": {"cpu_percent": 7}}, {"id": "old"}],
-        "more": False, "coordinator": {"queue_length": 1}}
+        "more": False,
+        "coordinator": {"queue_length": 1},
+    }
     assert [each["status"] for each in ok(d.client.get("/workers"))["workers"]] == [
-        "idle", "draining"]
+        "idle",
+        "draining",
+    ]
     assert [d.run_next("old"), d.run_next("new")] == [None, task]
 
 
@@ -413,28 +503,49 @@ def test_the_coordinator_copies_only_valid_fields_of_a_payload(steady):
     d = Coordinator(steady)
     d.submit(task_id="first", status="invented", sizes=[1, {"a": "}"}])
     payloads = [r'{"st\u0061tus": "invented", "kept": 1.50}', '{"a": 1},{"b": 2}', '{"a": x}', "{"]
-    post(d.client, "/v1/runs/tasks/tasks",
-         tasks=[{"name": str(at), "payload": each} for at, each in enumerate(payloads)])
+    post(
+        d.client,
+        "/v1/runs/tasks/tasks",
+        tasks=[{"name": str(at), "payload": each} for at, each in enumerate(payloads)],
+    )
     tasks = ok(d.client.get("/api/tasks"))["tasks"]
     assert {task.pop("status") for task in tasks} == {"pending"}
-    assert [{name: task[name] for name in task if name not in ("why", "created")}
-            for task in tasks] == [
+    assert [
+        {name: task[name] for name in task if name not in ("why", "created")} for task in tasks
+    ] == [
         {"task_id": "first", "type": "test", "sizes": [1, {"a": "}"}]},
-        {"task_id": "0", "kept": 1.5}, {"task_id": "1"}, {"task_id": "2"}, {"task_id": "3"}]
+        {"task_id": "0", "kept": 1.5},
+        {"task_id": "1"},
+        {"task_id": "2"},
+        {"task_id": "3"},
+    ]
 
 
 def test_the_coordinator_matches_numeric_requirements_with_registered_capabilities(steady):
     d = Coordinator(steady)
-    workers = {"bare": ["cuda"], "small": {"hardware": ["cuda"], "memory_gb": 7.9},
-               "old": {"hardware": ["cuda"], "memory_gb": 64, "cuda_compute": 8.5},
-               "cpu": {"hardware": ["cpu"], "memory_gb": 64, "cuda_compute": 9},
-               "fits": {"hardware": ["cuda"], "memory": {"total_gb": 8},
-                        "gpu": {"name": "x", "cuda_compute": "8.6"}}}
+    workers = {
+        "bare": ["cuda"],
+        "small": {"hardware": ["cuda"], "memory_gb": 7.9},
+        "old": {"hardware": ["cuda"], "memory_gb": 64, "cuda_compute": 8.5},
+        "cpu": {"hardware": ["cpu"], "memory_gb": 64, "cuda_compute": 9},
+        "fits": {
+            "hardware": ["cuda"],
+            "memory": {"total_gb": 8},
+            "gpu": {"name": "x", "cuda_compute": "8.6"},
+        },
+    }
     for name, capabilities in workers.items():
-        post(d.client, "/api/workers/register", worker_id=name, host="h", port=9000,
-             capabilities=capabilities)
-    task = d.submit(requirements={"hardware": ["cuda"], "min_memory_gb": 8,
-                                  "min_cuda_compute": 8.6})
+        post(
+            d.client,
+            "/api/workers/register",
+            worker_id=name,
+            host="h",
+            port=9000,
+            capabilities=capabilities,
+        )
+    task = d.submit(
+        requirements={"hardware": ["cuda"], "min_memory_gb": 8, "min_cuda_compute": 8.6}
+    )
     assert [d.run_next(name) for name in workers] == [None] * 4 + [task]
     task = d.submit(requirements={"min_memory_gb": 8})
     assert [d.run_next(name) for name in ("bare", "small", "old")] == [None, None, task]
@@ -444,12 +555,19 @@ def test_the_coordinator_matches_numeric_requirements_with_registered_capabiliti
     listed = ok(d.client.get("/api/workers"))
     assert listed["workers"] == [listed[name] for name in sorted(workers)]
     assert listed["small"] == {
-        "worker_id": "small", "status": "busy", "host": "h", "hostname": "h", "port": 9000,
-        "cpu_usage": 80.5, "capabilities": workers["small"],
-        "capabilities_summary": {"hardware": ["cuda"], "memory_gb": pytest.approx(7.9)}}
+        "worker_id": "small",
+        "status": "busy",
+        "host": "h",
+        "hostname": "h",
+        "port": 9000,
+        "cpu_usage": 80.5,
+        "capabilities": workers["small"],
+        "capabilities_summary": {"hardware": ["cuda"], "memory_gb": pytest.approx(7.9)},
+    }
 
 
 # ---- the stream platform -------------------------------------------------------------------------
+
 
 def test_the_stream_platform_refuses_a_file_that_is_not_sql_text(nodes):
     job = datetime.date.today()
@@ -468,12 +586,24 @@ def test_the_stream_platform_follows_a_job_from_its_upload_to_its_cancellation(s
     job = ok(one.post("/jobs/submit", files=upload))["job_id"]
     assert ok(two.get(f"/jobs/{job}/status"))["status"] == "CREATED"
     assert ok(two.get(f"/jobs/{job}/checkpoints")) == {
-        "latest_checkpoint_id": None, "checkpoints": [], "savepoints": []}
+        "latest_checkpoint_id": None,
+        "checkpoints": [],
+        "savepoints": [],
+    }
     (taken,) = post(one, "/v1/stream-workers/w/take", slots=4, lease="10m")["jobs"]
 
     def checkpoint(number):
-        post(one, "/v1/stream-workers/w/complete", job=job, token=taken["token"], number=number,
-             state="s", rows=500 * number, blocked=25, checkpoint_time="12ms")
+        post(
+            one,
+            "/v1/stream-workers/w/complete",
+            job=job,
+            token=taken["token"],
+            number=number,
+            state="s",
+            rows=500 * number,
+            blocked=25,
+            checkpoint_time="12ms",
+        )
 
     checkpoint(1)
     savepoint = post(two, f"/jobs/{job}/savepoint")["checkpoint_id"]
@@ -481,16 +611,38 @@ def test_the_stream_platform_follows_a_job_from_its_upload_to_its_cancellation(s
     listed = ok(two.get(f"/jobs/{job}/checkpoints"))
     assert [each["checkpoint_id"] for each in listed["checkpoints"]] == [2]
     assert listed["savepoints"] == [savepoint]
-    post(one, "/v1/stream-workers/w/report", job=job, token=taken["token"], latency_p50="1ms",
-         latency_p95="2ms", latency_p99="3ms")
+    post(
+        one,
+        "/v1/stream-workers/w/report",
+        job=job,
+        token=taken["token"],
+        latency_p50="1ms",
+        latency_p95="2ms",
+        latency_p99="3ms",
+    )
     metrics = ok(two.get(f"/jobs/{job}/metrics"))
     assert metrics.pop("throughput") >= 0 and metrics == {
-        "job_id": job, "records_processed": 1000, "checkpoints_completed": 2, "backpressure": 0.25,
-        "last_checkpoint_duration": 12, "latency_p50": 1, "latency_p95": 2, "latency_p99": 3}
+        "job_id": job,
+        "records_processed": 1000,
+        "checkpoints_completed": 2,
+        "backpressure": 0.25,
+        "last_checkpoint_duration": 12,
+        "latency_p50": 1,
+        "latency_p95": 2,
+        "latency_p99": 3,
+    }
     assert ok(two.get("/taskmanagers")) == [
-        {"task_manager_id": "w", "status": "ACTIVE", "total_slots": 4, "available_slots": 3}]
-    totals = {"total_task_managers": 1, "active_task_managers": 1, "total_slots": 4,
-              "available_slots": 3, "utilization": 0.25, "total_jobs": 1, "running_jobs": 1}
+        {"task_manager_id": "w", "status": "ACTIVE", "total_slots": 4, "available_slots": 3}
+    ]
+    totals = {
+        "total_task_managers": 1,
+        "active_task_managers": 1,
+        "total_slots": 4,
+        "available_slots": 3,
+        "utilization": 0.25,
+        "total_jobs": 1,
+        "running_jobs": 1,
+    }
     wait_until(lambda: totals.items() < ok(two.get("/cluster/metrics")).items())
     assert [(each["job_id"], each["status"]) for each in ok(two.get("/jobs"))] == [(job, "RUNNING")]
     cancelled = post(one, f"/jobs/{job}/cancel?with_savepoint=true")

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests what a new user does first: the command line, curl, and common mistakes."""
+
 import fcntl
 import json
 import os
@@ -18,8 +19,9 @@ from cluster import BINARY, STEADY, Cluster, GROUPS, free_port
 
 
 def run(*arguments, stdin=None, within=60):
-    return subprocess.run([BINARY, *arguments], input=stdin, capture_output=True, timeout=within,
-                          check=False)
+    return subprocess.run(
+        [BINARY, *arguments], input=stdin, capture_output=True, timeout=within, check=False
+    )
 
 
 @pytest.fixture(scope="module")
@@ -39,18 +41,37 @@ def kv(shared):
 def curl(shared):
     def call(path, *arguments, node=1):
         url = f"http://127.0.0.1:{shared.nodes[node].http}{path}"
-        return subprocess.run(["curl", "-s", "--max-time", "30", *arguments, url],
-                              capture_output=True, timeout=60, check=True).stdout
+        return subprocess.run(
+            ["curl", "-s", "--max-time", "30", *arguments, url],
+            capture_output=True,
+            timeout=60,
+            check=True,
+        ).stdout
+
     return call
 
 
 # ---- the command line ---------------------------------------------------------------------------
 
-@pytest.mark.parametrize("words", [["--help"], ["help"], ["-h"], ["help", "--help"],
-                                   ["help", "server"], ["server", "--help"], ["help", "dev"],
-                                   ["help", "kv"], ["kv", "--help"], ["help", "cluster"],
-                                   ["kv", "help", "put"], ["certs", "node", "--help"],
-                                   ["bench", "core", "--help"]])
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["--help"],
+        ["help"],
+        ["-h"],
+        ["help", "--help"],
+        ["help", "server"],
+        ["server", "--help"],
+        ["help", "dev"],
+        ["help", "kv"],
+        ["kv", "--help"],
+        ["help", "cluster"],
+        ["kv", "help", "put"],
+        ["certs", "node", "--help"],
+        ["bench", "core", "--help"],
+    ],
+)
 def test_help_goes_to_stdout_and_exits_with_0(words):
     done = run(*words)
     assert (done.returncode, done.stderr) == (0, b"")
@@ -68,9 +89,19 @@ def test_help_names_every_command():
         assert re.search(rf"^  {command} ", text, re.M)
 
 
-@pytest.mark.parametrize("words", [[], ["frobnicate"], ["kv"], ["kv", "frobnicate"], ["kv", "get"],
-                                   ["kv", "get", "k", "--frobnicate"], ["server", "--frobnicate"],
-                                   ["dev", "--nodes", "many"]])
+@pytest.mark.parametrize(
+    "words",
+    [
+        [],
+        ["frobnicate"],
+        ["kv"],
+        ["kv", "frobnicate"],
+        ["kv", "get"],
+        ["kv", "get", "k", "--frobnicate"],
+        ["server", "--frobnicate"],
+        ["dev", "--nodes", "many"],
+    ],
+)
 def test_a_usage_error_goes_to_stderr_and_exits_with_2(words):
     done = run(*words)
     assert (done.returncode, done.stdout) == (2, b"")
@@ -115,9 +146,13 @@ def test_a_binary_value_round_trips_through_kv_put_and_get(kv):
     assert kv("get", "bytes").stdout == value
 
 
-@pytest.mark.parametrize("words, advice", [
-    (["kv", "get", "k", "--tls"], "This port does not use TLS: leave out --tls"),
-    (["lock", "a", "--permits", "4", "--", "true"], "--permits must be N/LIMIT, such as 1/4")])
+@pytest.mark.parametrize(
+    "words, advice",
+    [
+        (["kv", "get", "k", "--tls"], "This port does not use TLS: leave out --tls"),
+        (["lock", "a", "--permits", "4", "--", "true"], "--permits must be N/LIMIT, such as 1/4"),
+    ],
+)
 def test_an_error_says_what_to_do(shared, words, advice):
     node = f"127.0.0.1:{shared.nodes[1].http}"
     assert advice in run(*words[:2], "--node", node, *words[2:]).stderr.decode()
@@ -133,9 +168,13 @@ def test_using_the_redis_port_for_http_is_reported_at_once(shared):
 def test_kv_put_prints_a_hint_when_it_reads_the_value_from_a_terminal(kv, shared):
     terminal, typed = os.openpty()
     os.write(terminal, b"by hand\n\x04")
-    done = subprocess.run([BINARY, "kv", "put", "typed", "--node",
-                           f"127.0.0.1:{shared.nodes[1].http}"], stdin=typed, capture_output=True,
-                          timeout=60, check=True)
+    done = subprocess.run(
+        [BINARY, "kv", "put", "typed", "--node", f"127.0.0.1:{shared.nodes[1].http}"],
+        stdin=typed,
+        capture_output=True,
+        timeout=60,
+        check=True,
+    )
     os.close(terminal)
     os.close(typed)
     assert b"Ctrl-D to finish" in done.stderr
@@ -155,8 +194,11 @@ def test_cache_ls_lists_every_keyspace_as_a_cache_region(shared):
     assert run("cache", "configure", "tuned", "--ttl", "1m", *node).returncode == 0
     lines = run("cache", "list", *node).stdout.decode().splitlines()
     assert [line.split()[:3] for line in lines] == [
-        ["REGION", "BACKING", "SETTINGS"], ["default", "keyspace", "default"],
-        ["plain", "keyspace", "default"], ["tuned", "keyspace", "own"]]
+        ["REGION", "BACKING", "SETTINGS"],
+        ["default", "keyspace", "default"],
+        ["plain", "keyspace", "default"],
+        ["tuned", "keyspace", "own"],
+    ]
     regions = map(json.loads, run("cache", "list", "--json", *node).stdout.splitlines())
     assert [each["region"] for each in regions] == ["default", "plain", "tuned"]
     hint = b"has no cache settings"
@@ -188,26 +230,38 @@ def test_kv_prints_json(kv):
     assert json.loads(kv("get", "j", "--json").stdout)["value"] == "x"
 
 
-@pytest.mark.parametrize("words", [["get", "full"], ["scan"], ["export"],
-                                   ["get", "full", "--json"]])
+@pytest.mark.parametrize(
+    "words", [["get", "full"], ["scan"], ["export"], ["get", "full", "--json"]]
+)
 def test_output_that_cannot_be_written_is_an_error(kv, shared, words):
     assert kv("put", "full", "x" * 100_000).returncode == 0
     node = f"127.0.0.1:{shared.nodes[1].http}"
     with open("/dev/full", "wb") as full:
-        done = subprocess.run([BINARY, "kv", *words, "--node", node], stdout=full,
-                              stderr=subprocess.PIPE, timeout=60, check=False)
+        done = subprocess.run(
+            [BINARY, "kv", *words, "--node", node],
+            stdout=full,
+            stderr=subprocess.PIPE,
+            timeout=60,
+            check=False,
+        )
     assert done.returncode == 1
     assert b"cannot write to standard output: No space left" in done.stderr
 
 
-@pytest.mark.parametrize("words", [["put", "hollow", "-"], ["put", "hollow"], ["import"],
-                                   ["put-many"], ["txn"]])
+@pytest.mark.parametrize(
+    "words", [["put", "hollow", "-"], ["put", "hollow"], ["import"], ["put-many"], ["txn"]]
+)
 def test_a_directory_as_input_is_an_error(kv, shared, tmp_path, words):
     node = f"127.0.0.1:{shared.nodes[1].http}"
     source = os.open(tmp_path, os.O_RDONLY)
     try:
-        done = subprocess.run([BINARY, "kv", *words, "--node", node], stdin=source,
-                              capture_output=True, timeout=60, check=False)
+        done = subprocess.run(
+            [BINARY, "kv", *words, "--node", node],
+            stdin=source,
+            capture_output=True,
+            timeout=60,
+            check=False,
+        )
     finally:
         os.close(source)
     assert done.returncode == 1
@@ -215,11 +269,31 @@ def test_a_directory_as_input_is_an_error(kv, shared, tmp_path, words):
     assert kv("exists", "hollow").returncode == 1
 
 
-@pytest.mark.parametrize("words, code", [
-    (["server", "--config", "HERE"], 2), (["config", "check", "HERE"], 2),
-    (["config", "show", "HERE"], 2), (["audit", "verify", "HERE"], 1),
-    (["server", "--http-listen", "127.0.0.1:0", "--raft-listen", "127.0.0.1:0",
-      "--resp-listen", "", "--data", "HERE/data", "--pid-file", "HERE"], 1)])
+@pytest.mark.parametrize(
+    "words, code",
+    [
+        (["server", "--config", "HERE"], 2),
+        (["config", "check", "HERE"], 2),
+        (["config", "show", "HERE"], 2),
+        (["audit", "verify", "HERE"], 1),
+        (
+            [
+                "server",
+                "--http-listen",
+                "127.0.0.1:0",
+                "--raft-listen",
+                "127.0.0.1:0",
+                "--resp-listen",
+                "",
+                "--data",
+                "HERE/data",
+                "--pid-file",
+                "HERE",
+            ],
+            1,
+        ),
+    ],
+)
 def test_a_directory_given_as_a_file_is_named_in_the_error(tmp_path, words, code):
     done = run(*[word.replace("HERE", str(tmp_path)) for word in words])
     assert done.returncode == code, done.stderr
@@ -243,14 +317,23 @@ def test_a_request_that_a_node_received_before_it_died_has_an_unknown_outcome():
                 while not asked.endswith(b"}"):
                     asked += link.recv(65536)
                 if answers:
-                    link.sendall(b'HTTP/1.1 200 OK\r\nContent-Length: 23\r\n\r\n'
-                                 b'{"count":7,"more":true}')
+                    link.sendall(
+                        b'HTTP/1.1 200 OK\r\nContent-Length: 23\r\n\r\n{"count":7,"more":true}'
+                    )
             listener.close()  # breaks the kept-alive connection, and refuses new ones
 
     node = threading.Thread(target=serve)
     node.start()
-    done = run("kv", "delete-range", "--prefix", "a", "--timeout", "1",
-               "--node", f"127.0.0.1:{listener.getsockname()[1]}")
+    done = run(
+        "kv",
+        "delete-range",
+        "--prefix",
+        "a",
+        "--timeout",
+        "1",
+        "--node",
+        f"127.0.0.1:{listener.getsockname()[1]}",
+    )
     node.join()
     assert done.returncode == 4, done
     assert b"deleted 7 before the error" in done.stderr and b"unknown_outcome" in done.stderr
@@ -258,9 +341,22 @@ def test_a_request_that_a_node_received_before_it_died_has_an_unknown_outcome():
 
 def test_a_node_address_may_be_a_url(directory):
     port = free_port()
-    with subprocess.Popen([BINARY, "server", "--data", str(directory), "--resp-listen", "",
-                           "--http-listen", f"[::1]:{port}", "--raft-listen", "127.0.0.1:0"],
-                          stderr=subprocess.PIPE, text=True) as server:
+    with subprocess.Popen(
+        [
+            BINARY,
+            "server",
+            "--data",
+            str(directory),
+            "--resp-listen",
+            "",
+            "--http-listen",
+            f"[::1]:{port}",
+            "--raft-listen",
+            "127.0.0.1:0",
+        ],
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as server:
         try:
             assert any(" ready " in line for line in server.stderr)
             for node in [f"[::1]:{port}", f"::1:{port}"]:
@@ -272,9 +368,16 @@ def test_a_node_address_may_be_a_url(directory):
     shutil.rmtree(directory)
 
 
-@pytest.mark.parametrize("word, meant", [("get", "kv get"), ("set", "kv put"),
-                                         ("status", "cluster status"), ("produce", "queue produce"),
-                                         ("lok", "lock")])
+@pytest.mark.parametrize(
+    "word, meant",
+    [
+        ("get", "kv get"),
+        ("set", "kv put"),
+        ("status", "cluster status"),
+        ("produce", "queue produce"),
+        ("lok", "lock"),
+    ],
+)
 def test_a_misplaced_subcommand_gets_a_suggestion(word, meant):
     assert f"did you mean {meant}?" in run(word, "k").stderr.decode()
 
@@ -312,6 +415,7 @@ def test_the_top_command_shows_the_state_and_load_of_every_node(shared):
         assert all(node["resp_per_second"] >= 0 for node in nodes)
         leads = [node["leads"] for node in nodes]
         return "" if sum(leads) == GROUPS + 1 else f"they lead {leads}"
+
     shared.wait(one_leader_each)
     assert run("top", *ask, "--interval", "0").returncode == 2
 
@@ -326,6 +430,7 @@ def test_cluster_transfer_moves_the_leader(shared):
 
 
 # ---- HTTP with curl -----------------------------------------------------------------------------
+
 
 def test_curl_puts_on_one_node_and_gets_from_the_others(curl):
     put = curl("/v1/kv/by/curl", "-X", "PUT", "--data-binary", "a value")
@@ -346,8 +451,9 @@ def test_a_conditional_put_with_curl_succeeds_only_if_its_condition_holds(curl):
 
 def test_an_increment_retried_with_the_same_idempotency_key_is_applied_once(curl):
     for node in (1, 2, 3):
-        answer = curl("/v1/kv/once/increment", "-X", "POST", "-H", "Idempotency-Key: k-1",
-                      node=node)
+        answer = curl(
+            "/v1/kv/once/increment", "-X", "POST", "-H", "Idempotency-Key: k-1", node=node
+        )
         assert json.loads(answer)["value"] == 1
 
 
@@ -404,8 +510,9 @@ def test_metrics_omit_commands_that_were_never_called(curl):
 def test_metrics_are_available_as_json(curl, shared):
     port = str(shared.nodes[2].resp)
     for _ in range(3):
-        subprocess.run(["redis-cli", "-p", port, "set", "k", "v"], capture_output=True, timeout=30,
-                       check=True)
+        subprocess.run(
+            ["redis-cli", "-p", port, "set", "k", "v"], capture_output=True, timeout=30, check=True
+        )
     said = json.loads(curl("/cluster/metrics", "-f", node=2))
     assert said["node"] == 2
     metrics = said["metrics"]
@@ -415,7 +522,6 @@ def test_metrics_are_available_as_json(curl, shared):
     assert took["count"] >= 3 and 0 < took["p50"] <= took["p99"] <= took["max"] <= took["sum"] < 90
 
 
-
 def test_the_health_and_readiness_endpoints_respond(curl):
     assert curl("/healthz", "-f") == b"ok\n"
     assert curl("/readyz", "-f") == b"ready\n"
@@ -423,13 +529,19 @@ def test_the_health_and_readiness_endpoints_respond(curl):
 
 # ---- mistakes -----------------------------------------------------------------------------------
 
-@pytest.mark.parametrize("text, complaint", [
-    ("node = 1\n[http]\nlisen = \"127.0.0.1:1\"\n", "conf:3: there is no key 'http.lisen'; "
-                                                    "did you mean 'http.listen'?"),
-    ("node = 1\n\n[raft\n", "conf:3:"),
-    ("[http]\nlisten = \"nowhere\"\n", "conf:2: 'http.listen' must be an address"),
-    ("node = \"first\"\n", "conf:1: 'node' must be a whole number"),
-])
+
+@pytest.mark.parametrize(
+    "text, complaint",
+    [
+        (
+            'node = 1\n[http]\nlisen = "127.0.0.1:1"\n',
+            "conf:3: there is no key 'http.lisen'; did you mean 'http.listen'?",
+        ),
+        ("node = 1\n\n[raft\n", "conf:3:"),
+        ('[http]\nlisten = "nowhere"\n', "conf:2: 'http.listen' must be an address"),
+        ('node = "first"\n', "conf:1: 'node' must be a whole number"),
+    ],
+)
 def test_a_wrong_configuration_is_refused_with_its_line(tmp_path, text, complaint):
     path = tmp_path / "conf"
     path.write_text(text)
@@ -446,8 +558,13 @@ def test_a_missing_configuration_file_is_named_in_the_error(tmp_path):
 
 def second(shared, **changes):
     node = shared.nodes[1]
-    words = {"node": "1", "data": str(node.data), "http-listen": f"127.0.0.1:{free_port()}",
-             "raft-listen": f"127.0.0.1:{free_port()}", "resp-listen": ""} | changes
+    words = {
+        "node": "1",
+        "data": str(node.data),
+        "http-listen": f"127.0.0.1:{free_port()}",
+        "raft-listen": f"127.0.0.1:{free_port()}",
+        "resp-listen": "",
+    } | changes
     return run("server", *[w for k, v in words.items() for w in (f"--{k}", v)])
 
 
@@ -478,6 +595,7 @@ def test_the_startup_error_names_the_port_that_is_in_use(shared, tmp_path):
 
 # ---- quorate dev --------------------------------------------------------------------------------
 
+
 def until_it_says_where_to_look(process):
     text = ""
     for line in process.stdout:
@@ -490,27 +608,60 @@ def until_it_says_where_to_look(process):
 
 def test_a_dev_cluster_prints_its_addresses_and_serves_requests(own_network, tmp_path):
     process = subprocess.Popen(
-        [*own_network, "setpriv", "--pdeathsig", "TERM", BINARY, "dev", "--nodes", "3", "--dir",
-         str(tmp_path / "dev")],
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        [
+            *own_network,
+            "setpriv",
+            "--pdeathsig",
+            "TERM",
+            BINARY,
+            "dev",
+            "--nodes",
+            "3",
+            "--dir",
+            str(tmp_path / "dev"),
+        ],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
     inside = ["nsenter", f"--net=/proc/{process.pid}/ns/net", "--"]
     try:
         text = until_it_says_where_to_look(process)
-        put = subprocess.run([*inside, "curl", "-sf", "--max-time", "30", "-X", "PUT", "-d",
-                              "hello", "http://127.0.0.1:8001/v1/kv/k"], capture_output=True,
-                             timeout=60, check=False)
+        put = subprocess.run(
+            [
+                *inside,
+                "curl",
+                "-sf",
+                "--max-time",
+                "30",
+                "-X",
+                "PUT",
+                "-d",
+                "hello",
+                "http://127.0.0.1:8001/v1/kv/k",
+            ],
+            capture_output=True,
+            timeout=60,
+            check=False,
+        )
         assert put.returncode == 0, text
         for port in (8002, 8003):
-            got = subprocess.run([*inside, BINARY, "kv", "get", "k", "--node", f"127.0.0.1:{port}"],
-                                 capture_output=True, timeout=60, check=True)
+            got = subprocess.run(
+                [*inside, BINARY, "kv", "get", "k", "--node", f"127.0.0.1:{port}"],
+                capture_output=True,
+                timeout=60,
+                check=True,
+            )
             assert got.stdout.strip() == b"hello"
         process.send_signal(signal.SIGINT)
         process.communicate(timeout=60)
         assert process.returncode == 0
         rest = (tmp_path / "dev/dev.log").read_text()
         # No leadership is transferred to a stopping node, but a transfer in flight may complete.
-        at_stop, at_end = (sum(map(int, re.findall(rf"info  {word} .*leads=(\d+)", rest)))
-                           for word in ("stop", "stopped"))
+        at_stop, at_end = (
+            sum(map(int, re.findall(rf"info  {word} .*leads=(\d+)", rest)))
+            for word in ("stop", "stopped")
+        )
         assert 2 * at_end > at_stop > 0, rest
     finally:
         process.kill()
@@ -518,9 +669,13 @@ def test_a_dev_cluster_prints_its_addresses_and_serves_requests(own_network, tmp
 
 
 def test_a_dev_cluster_prints_only_its_banner_whose_commands_work(own_network, tmp_path):
-    with subprocess.Popen([*own_network, "setpriv", "--pdeathsig", "TERM", BINARY, "dev"],
-                          cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True) as process:
+    with subprocess.Popen(
+        [*own_network, "setpriv", "--pdeathsig", "TERM", BINARY, "dev"],
+        cwd=tmp_path,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    ) as process:
         try:
             text = until_it_says_where_to_look(process)
             assert "node1 |" not in text and "warn" not in text
@@ -529,9 +684,17 @@ def test_a_dev_cluster_prints_only_its_banner_whose_commands_work(own_network, t
             commands = text.partition("second terminal:\n")[2].partition("\n\n")[0].splitlines()
             if not shutil.which("redis-cli") or not shutil.which("curl"):
                 raise FileNotFoundError(2, "the banner's commands need it", "redis-cli")
-            outputs = [subprocess.run(["nsenter", f"--net=/proc/{process.pid}/ns/net", "sh", "-c",
-                                       command], cwd=tmp_path, stdout=subprocess.PIPE, text=True,
-                                      timeout=60, check=True).stdout for command in commands]
+            outputs = [
+                subprocess.run(
+                    ["nsenter", f"--net=/proc/{process.pid}/ns/net", "sh", "-c", command],
+                    cwd=tmp_path,
+                    stdout=subprocess.PIPE,
+                    text=True,
+                    timeout=60,
+                    check=True,
+                ).stdout
+                for command in commands
+            ]
             assert outputs[:2] == ["OK\n", "hello"] and "127.0.0.1:8003" in outputs[2]
             notices = (line for line in process.stdout if line.startswith("dev: "))
             assert next(notices).startswith("dev: node 1 was killed by signal 9")
@@ -544,9 +707,21 @@ def test_a_dev_cluster_restarts_with_its_previous_number_of_nodes(own_network, t
     def run(*words):
         """Runs `quorate dev` until it is ready, and returns its output."""
         with subprocess.Popen(
-                [*own_network, "setpriv", "--pdeathsig", "TERM", BINARY, "dev", "--dir",
-                 str(tmp_path / "dev"), *words],
-                stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+            [
+                *own_network,
+                "setpriv",
+                "--pdeathsig",
+                "TERM",
+                BINARY,
+                "dev",
+                "--dir",
+                str(tmp_path / "dev"),
+                *words,
+            ],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        ) as process:
             try:
                 text = until_it_says_where_to_look(process)
                 process.send_signal(signal.SIGINT)
@@ -554,26 +729,47 @@ def test_a_dev_cluster_restarts_with_its_previous_number_of_nodes(own_network, t
             finally:
                 process.kill()
             return text
+
     assert "ready: 1 node." in run("--nodes", "1")
     assert "ready: 1 node." in run()
-    refused = subprocess.run([BINARY, "dev", "--dir", str(tmp_path / "dev"), "--nodes", "3"],
-                             capture_output=True, text=True, timeout=30, check=False)
+    refused = subprocess.run(
+        [BINARY, "dev", "--dir", str(tmp_path / "dev"), "--nodes", "3"],
+        capture_output=True,
+        text=True,
+        timeout=30,
+        check=False,
+    )
     assert refused.returncode == 2 and "has a cluster of 1 node: " in refused.stderr
     assert "ready: 2 nodes." in run("--nodes", "2", "--fresh")
 
 
 def test_the_listen_backlog_is_the_system_maximum(own_network, tmp_path):
     """The listen backlog must be large: all clients of a failed node reconnect at once."""
-    most = ["sh", "-c", "echo 20000 > /proc/sys/net/core/somaxconn && exec \"$@\"", "sh"]
+    most = ["sh", "-c", 'echo 20000 > /proc/sys/net/core/somaxconn && exec "$@"', "sh"]
     process = subprocess.Popen(
-        [*own_network, *most, "setpriv", "--pdeathsig", "TERM", BINARY, "dev", "--nodes", "1",
-         "--dir", str(tmp_path / "dev")],
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        [
+            *own_network,
+            *most,
+            "setpriv",
+            "--pdeathsig",
+            "TERM",
+            BINARY,
+            "dev",
+            "--nodes",
+            "1",
+            "--dir",
+            str(tmp_path / "dev"),
+        ],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
     try:
         until_it_says_where_to_look(process)
         inside = ["nsenter", f"--net=/proc/{process.pid}/ns/net", "--"]
-        found = subprocess.run([*inside, "ss", "-ltnH"], capture_output=True, text=True,
-                               timeout=30, check=True)
+        found = subprocess.run(
+            [*inside, "ss", "-ltnH"], capture_output=True, text=True, timeout=30, check=True
+        )
         # The columns are state, current backlog, maximum backlog and address.
         queues = {row.split()[3]: row.split()[2] for row in found.stdout.splitlines()}
         assert queues["127.0.0.1:8001"] == queues["127.0.0.1:7001"] == "20000"

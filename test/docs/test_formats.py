@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The documented format versions match the code, and the programs reject other versions."""
+
 import pathlib
 import random
 import re
@@ -22,8 +23,14 @@ OLD_DIRECTORY, OLD_BACKUP, OLD_HELLO = 15, 6, 7
 
 
 def run(*words, **options):
-    return subprocess.run([BINARY, *map(str, words)], capture_output=True, text=True, timeout=120,
-                          check=False, **options)
+    return subprocess.run(
+        [BINARY, *map(str, words)],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+        **options,
+    )
 
 
 def files_of(folder):
@@ -47,17 +54,23 @@ def refusal_of(node):
 
 
 def test_the_formats_page_lists_each_format_version_in_the_code():
-    listed = {((PAGE.parent / path).resolve(), name, number) for number, name, path
-              in re.findall(r"\| (\d+) \| \[(\w+)\]\((\S+)\) \|", PAGE.read_text())}
-    found = {(path, name, number) for folder in ("src", "programs")
-             for path in (ROOT / folder).rglob("*.[ch]*")
-             if path.suffix in (".h", ".cc") and "_test" not in path.name
-             for name, number in CONSTANT.findall(path.read_text())}
+    listed = {
+        ((PAGE.parent / path).resolve(), name, number)
+        for number, name, path in re.findall(r"\| (\d+) \| \[(\w+)\]\((\S+)\) \|", PAGE.read_text())
+    }
+    found = {
+        (path, name, number)
+        for folder in ("src", "programs")
+        for path in (ROOT / folder).rglob("*.[ch]*")
+        if path.suffix in (".h", ".cc") and "_test" not in path.name
+        for name, number in CONSTANT.findall(path.read_text())
+    }
     assert listed == found
 
 
-@pytest.mark.parametrize("version, said", [(255, "by a newer version"),
-                                           (OLD_DIRECTORY, "by an earlier build")])
+@pytest.mark.parametrize(
+    "version, said", [(255, "by a newer version"), (OLD_DIRECTORY, "by an earlier build")]
+)
 def test_a_node_refuses_a_directory_of_another_version(single, version, said):
     node = single.nodes[1]
     node.stop()
@@ -82,7 +95,7 @@ def test_a_node_refuses_a_snapshot_of_a_later_version(single):
     for path in node.data.glob("snapshots/snapshot-*[0-9]"):
         data = bytearray(path.read_bytes())
         data[8] += 1
-        data[4:8] = crc32c(data[8:40 + int.from_bytes(data[12:16], "little")])
+        data[4:8] = crc32c(data[8 : 40 + int.from_bytes(data[12:16], "little")])
         path.write_bytes(data)
     assert "a snapshot has version 2, which this release does not know" in refusal_of(node)
 
@@ -106,8 +119,13 @@ def test_a_backup_or_an_archive_of_another_format_is_refused(single, tmp_path, o
     data = bytearray(old.read_bytes())
     data[8] = other
     new.write_bytes(data)
-    for words in (["backup", "verify", new], ["restore", new], ["backup", "verify", tmp_path],
-                  ["restore", tmp_path], ["backup", "follow", tmp_path]):
+    for words in (
+        ["backup", "verify", new],
+        ["restore", new],
+        ["backup", "verify", tmp_path],
+        ["restore", tmp_path],
+        ["backup", "follow", tmp_path],
+    ):
         done = run(*words, *at)
         assert done.returncode == 1, words
         assert f"{new} has format {other}, and this release reads format" in done.stderr, words
@@ -132,8 +150,9 @@ def test_a_job_refuses_a_checkpoint_of_a_later_version(tmp_path):
 def test_a_worker_refuses_a_journal_of_a_later_format(single, tmp_path):
     (tmp_path / "w").mkdir()
     (tmp_path / "w/journal").write_text("format 2\n")
-    done = run("worker", "--dir", tmp_path, "--name", "w",
-               "--node", f"127.0.0.1:{single.nodes[1].http}")
+    done = run(
+        "worker", "--dir", tmp_path, "--name", "w", "--node", f"127.0.0.1:{single.nodes[1].http}"
+    )
     assert done.returncode != 0 and "journal was written by a later release" in done.stderr
 
 

@@ -3,6 +3,7 @@
 
 The C++ examples are compiled by the ctest test examples.guide.
 """
+
 import concurrent.futures
 import re
 
@@ -12,9 +13,11 @@ import kafka_server
 import page_checker
 from page_checker import ROOT
 
-CHECKS = {str(page.relative_to(ROOT)): found[1]
-          for page in sorted([ROOT / "README.md", *ROOT.glob("docs/*/*.md")])
-          if (found := re.search(r"^<!-- check: (\S+) -->$", page.read_text(), re.M))}
+CHECKS = {
+    str(page.relative_to(ROOT)): found[1]
+    for page in sorted([ROOT / "README.md", *ROOT.glob("docs/*/*.md")])
+    if (found := re.search(r"^<!-- check: (\S+) -->$", page.read_text(), re.M))
+}
 # Pages mostly wait, for leases and elections, so the gate runs several at a time.
 PAGES_AT_A_TIME = 4
 SMALL_NODES = {"QUORATE_STORAGE_SEGMENT_BYTES": "1MiB"}
@@ -31,11 +34,16 @@ def first_failure(page, folder):
 @pytest.fixture(scope="module")
 def gate_results(request, tmp_path_factory):
     """Starts all pages of the gate that were selected."""
-    pages = [item.callspec.params["page"] for item in request.session.items
-             if "gate_results" in item.fixturenames]
+    pages = [
+        item.callspec.params["page"]
+        for item in request.session.items
+        if "gate_results" in item.fixturenames
+    ]
     with concurrent.futures.ThreadPoolExecutor(PAGES_AT_A_TIME) as pool:
-        yield {page: pool.submit(first_failure, page, tmp_path_factory.mktemp("page"))
-               for page in pages}
+        yield {
+            page: pool.submit(first_failure, page, tmp_path_factory.mktemp("page"))
+            for page in pages
+        }
 
 
 @pytest.mark.parametrize("page", pages_checked_in("gate"))

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs each example of the command-line help on a cluster. It must succeed and print output."""
+
 import os
 import re
 import shutil
@@ -10,16 +11,48 @@ import pytest
 from cluster import BINARY, STEADY, Cluster
 from workers import Worker, nodes_of
 
-TOPICS = ["kv", "lock", "queue", "cache", "runs", "workers", "exec", "keyspace", "cluster", "top",
-          "backup", "user", "token"]
+TOPICS = [
+    "kv",
+    "lock",
+    "queue",
+    "cache",
+    "runs",
+    "workers",
+    "exec",
+    "keyspace",
+    "cluster",
+    "top",
+    "backup",
+    "user",
+    "token",
+]
 # Other tests run the examples of these.
-ELSEWHERE = {"tour", "dev", "stream", "worker", "restore", "server", "config", "certs", "audit",
-             "init", "bench", "test", "completion", "version", "help"}
+ELSEWHERE = {
+    "tour",
+    "dev",
+    "stream",
+    "worker",
+    "restore",
+    "server",
+    "config",
+    "certs",
+    "audit",
+    "init",
+    "bench",
+    "test",
+    "completion",
+    "version",
+    "help",
+}
 # These need other machines.
 NOT_HERE = {"cluster delete-node", "cluster replace-node"}
 # These run until they are interrupted.
-ENDLESS = ("quorate kv watch", "quorate lock watch", "quorate top --node",
-           "quorate backup follow /var/backups/quorate --keep")
+ENDLESS = (
+    "quorate kv watch",
+    "quorate lock watch",
+    "quorate top --node",
+    "quorate backup follow /var/backups/quorate --keep",
+)
 
 # Setup scripts that run before the examples of a command.
 RECEIPT = """quorate queue purge jobs
@@ -33,7 +66,7 @@ BEFORE = {
     "kv get": "quorate kv put greeting hello",
     "kv delete": "quorate kv put lock me",
     "kv cas": "quorate kv put seat free; quorate kv delete config leader\n"
-              "for _ in 1 2 3 4 5 6 7; do quorate kv put config '{}'; done",
+    "for _ in 1 2 3 4 5 6 7; do quorate kv put config '{}'; done",
     "kv exists": "quorate kv put ready yes",
     "kv ttl": "quorate kv put session:42 x",
     "kv touch": "quorate kv put session:42 x --ttl 1m",
@@ -41,37 +74,50 @@ BEFORE = {
     "kv get-many": "quorate kv put-many a=1 b=2 c=3",
     "kv scan": "quorate kv put-many user:1=ada 2024-02=x",
     "kv find": "quorate kv create-index mails mail; quorate kv create-index ages age\n"
-               """quorate kv put ada '{"age":36,"mail":"ada@example.org"}'
+    """quorate kv put ada '{"age":36,"mail":"ada@example.org"}'
                until ! quorate kv indexes | grep -v ready; do sleep 0.1; done""",
     "kv create-index": "quorate keyspace create users; quorate kv delete-index ages",
     "kv delete-index": "quorate kv create-index ages user.age",
     "kv indexes": "quorate keyspace create users\n"
-                  "quorate kv create-index mails mail --keyspace users",
+    "quorate kv create-index mails mail --keyspace users",
     "kv watch": "read -r ready < <(\n"
-                "  curl -sgN -m 60 \"${QUORATE_NODES%%,*}/v1/kv:watch?prefix={u7}\" 2>/dev/null)\n"
-                "cursor=$(echo \"$ready\" | grep -o '[0-9]\\+:[0-9]\\+')",
+    '  curl -sgN -m 60 "${QUORATE_NODES%%,*}/v1/kv:watch?prefix={u7}" 2>/dev/null)\n'
+    "cursor=$(echo \"$ready\" | grep -o '[0-9]\\+:[0-9]\\+')",
     "lock upgrade": "quorate lock break report",
     "lock downgrade": "quorate lock acquire report --owner ci-42",
     "lock release": "quorate lock acquire deploy --owner ci-42",
     "lock list": "quorate lock acquire backups/nightly --owner ci-42",
     "lock info": "quorate lock acquire backups/nightly --owner ci-42",
     "lock owner": "quorate lock open ci-42",
-    "lock renew": OWNER, "lock close": OWNER, "lock cancel": OWNER, "lock wait": OWNER,
+    "lock renew": OWNER,
+    "lock close": OWNER,
+    "lock cancel": OWNER,
+    "lock wait": OWNER,
     "queue consume": "quorate queue produce jobs 1; quorate queue produce jobs 2",
     "queue list": "quorate queue produce mails/new 1",
-    "queue info": RECEIPT, "queue partitions": RECEIPT, "queue peek": RECEIPT,
-    "queue ack": RECEIPT, "queue nack": RECEIPT, "queue extend": RECEIPT, "queue purge": RECEIPT,
-    "queue redrive": RECEIPT, "queue reset-fence": RECEIPT,
+    "queue info": RECEIPT,
+    "queue partitions": RECEIPT,
+    "queue peek": RECEIPT,
+    "queue ack": RECEIPT,
+    "queue nack": RECEIPT,
+    "queue extend": RECEIPT,
+    "queue purge": RECEIPT,
+    "queue redrive": RECEIPT,
+    "queue reset-fence": RECEIPT,
     "queue delete": "quorate queue purge jobs",
     "cache cas": "quorate cache delete default user-7; quorate cache put default user-7 ada",
-    "cache store": "quorate cache delete default user-7\n"
-                   "load=$(quorate cache load default user-7)",
+    "cache store": "quorate cache delete default user-7\nload=$(quorate cache load default user-7)",
     "cache get": "quorate cache put default user-7 ada",
     "cache get-many": "quorate cache put default user-7 ada",
     "cache load": "quorate cache put default user-7 ada",
     "cache delete-region": "quorate cache configure sessions",
-    "runs list": RUN, "runs info": RUN, "runs results": RUN, "runs audit": RUN, "runs cancel": RUN,
-    "runs delete": RUN, "runs retry": RUN,
+    "runs list": RUN,
+    "runs info": RUN,
+    "runs results": RUN,
+    "runs audit": RUN,
+    "runs cancel": RUN,
+    "runs delete": RUN,
+    "runs retry": RUN,
     "runs wait": "quorate runs submit convert commands.txt",
     "runs follow": "quorate runs submit convert commands.txt",
     "keyspace create": "quorate keyspace delete orders; quorate keyspace delete sessions",
@@ -84,27 +130,48 @@ BEFORE = {
     "token delete": "quorate token create ci --grant reader",
 }
 # Substitutions for values that the cluster generates, and for paths and hosts of other machines.
-INSTEAD = [("1-17-42", "$receipt"), ("--load 17", "--load $load"), ("3:120", "$cursor"),
-           ("5f0c2a91b7d3", "$name"),
-           ("/var/backups/quorate", "archive"), ("'{...}'", "'{}'"),
-           ("--survivor --node 10.0.0.1:8001", "--survivor --node ${QUORATE_NODES%%,*}"),
-           (r"\b(10\.0\.0\.[12]|a|b):800[12]", "$QUORATE_NODES")]
+INSTEAD = [
+    ("1-17-42", "$receipt"),
+    ("--load 17", "--load $load"),
+    ("3:120", "$cursor"),
+    ("5f0c2a91b7d3", "$name"),
+    ("/var/backups/quorate", "archive"),
+    ("'{...}'", "'{}'"),
+    ("--survivor --node 10.0.0.1:8001", "--survivor --node ${QUORATE_NODES%%,*}"),
+    (r"\b(10\.0\.0\.[12]|a|b):800[12]", "$QUORATE_NODES"),
+]
 
 END = "----"  # before the output of each example
 
-PROGRAMS = ["start", "login", "backup.sh", "transfer", "serve", "tidy_up", "train.sh", "flac",
-            "make", "convert"]
-FILES = {"items.jsonl": '{"key":"a","value":"1"}\n',
-         "users.jsonl": '{"key":"user:1","value":"1"}\n',
-         "mail.json": "{}", "commands.txt": "true\n", "password": "correct horse\n", "a.png": "",
-         "dir": "a",
-         "book.json": '{"compare":[{"key":"{u7}:seat","exists":false}],'
-                      '"then":[{"op":"put","key":"{u7}:seat","value":"12A"}]}'}
+PROGRAMS = [
+    "start",
+    "login",
+    "backup.sh",
+    "transfer",
+    "serve",
+    "tidy_up",
+    "train.sh",
+    "flac",
+    "make",
+    "convert",
+]
+FILES = {
+    "items.jsonl": '{"key":"a","value":"1"}\n',
+    "users.jsonl": '{"key":"user:1","value":"1"}\n',
+    "mail.json": "{}",
+    "commands.txt": "true\n",
+    "password": "correct horse\n",
+    "a.png": "",
+    "dir": "a",
+    "book.json": '{"compare":[{"key":"{u7}:seat","exists":false}],'
+    '"then":[{"op":"put","key":"{u7}:seat","value":"12A"}]}',
+}
 
 
 def help_of(*words):
-    return subprocess.run([BINARY, "help", *words], capture_output=True, text=True, timeout=60,
-                          check=True).stdout
+    return subprocess.run(
+        [BINARY, "help", *words], capture_output=True, text=True, timeout=60, check=True
+    ).stdout
 
 
 def pages(topic):
@@ -119,8 +186,11 @@ def pages(topic):
 
 def examples(page):
     body = page.partition("\nFlags")[0].partition("\n")[2]
-    return [line.strip() for line in body.splitlines()
-            if re.match(r"  (?! )(.*\| |.*=\S+ )?quorate ", line)]
+    return [
+        line.strip()
+        for line in body.splitlines()
+        if re.match(r"  (?! )(.*\| |.*=\S+ )?quorate ", line)
+    ]
 
 
 @pytest.fixture(scope="module", name="shell")
@@ -134,17 +204,30 @@ def a_shell(tmp_path_factory):
         (folder / name).chmod(0o700)
     (folder / "quorate").symlink_to(BINARY)
     zones = {1: "us-east", 2: "us-west", 3: "eu-west"}
-    with Cluster(folder / "cluster",
-                 settings={**STEADY, "cluster.groups": 12, "zone": zones.get}) as cluster:
+    with Cluster(
+        folder / "cluster", settings={**STEADY, "cluster.groups": 12, "zone": zones.get}
+    ) as cluster:
         cluster.start()
-        environment = {**os.environ, "QUORATE_NODES": nodes_of(cluster), "QUORATE_LOCK_TOKEN": "1",
-                       "PATH": f"{folder}:{os.environ['PATH']}"}
+        environment = {
+            **os.environ,
+            "QUORATE_NODES": nodes_of(cluster),
+            "QUORATE_LOCK_TOKEN": "1",
+            "PATH": f"{folder}:{os.environ['PATH']}",
+        }
         worker = Worker(cluster, folder / "worker", "build-3", "--cpu", "4", "--slots", "gpu=1")
         worker.start()
 
         def run(text):
-            return subprocess.run(["bash", "-c", text], cwd=folder, env=environment, timeout=60,
-                                  capture_output=True, text=True, check=False)
+            return subprocess.run(
+                ["bash", "-c", text],
+                cwd=folder,
+                env=environment,
+                timeout=60,
+                capture_output=True,
+                text=True,
+                check=False,
+            )
+
         try:
             run("until quorate workers list | grep build-3; do sleep 0.1; done")
             yield run
@@ -160,8 +243,11 @@ def test_the_help_tests_cover_every_top_level_command():
 @pytest.mark.parametrize("topic", sorted((ELSEWHERE | set(TOPICS)) - {"help"}))
 def test_the_lines_of_the_help_fit_on_a_terminal(topic):
     """Only commands may be longer, because people copy them."""
-    long = [line for line in help_of(topic).splitlines()
-            if len(line) > 80 and not re.match("  (quorate|cmake) ", line)]
+    long = [
+        line
+        for line in help_of(topic).splitlines()
+        if len(line) > 80 and not re.match("  (quorate|cmake) ", line)
+    ]
     assert not long, "\n".join(long)
 
 
@@ -179,7 +265,7 @@ def wrong_examples(shell, path, lines):
         limit = "timeout 1 " if line.startswith(ENDLESS) else ""
         for pattern, text in INSTEAD:
             line = re.sub(pattern, lambda _, text=text: text, line)
-        script += f"echo {END}; {limit}{line}\necho \"[$?]\"\n"
+        script += f'echo {END}; {limit}{line}\necho "[$?]"\n'
     done = shell(script)
     shown = done.stdout.split(f"{END}\n")[1:]
     assert len(shown) == len(lines), done

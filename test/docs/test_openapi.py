@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The OpenAPI document matches the server, and a client generated from it works."""
+
 import json
 import os
 import pathlib
@@ -19,7 +20,7 @@ GENERATOR = "openapi-python-client==0.29.1"
 COMMITTED = pathlib.Path(__file__).resolve().parents[2] / "docs/openapi.json"
 
 # A user's program for the generated client. It runs in the generator's virtual environment.
-SESSION = '''
+SESSION = """
 import io
 import sys
 from quorate_client import Client
@@ -59,7 +60,7 @@ with Client(base_url=sys.argv[1]) as client:
         {"keys": [f"k{n}" for n in range(10)]}))
     assert gone.count == 10
     assert get_v1_kvstats.sync(client=client).keys == 2
-'''
+"""
 
 
 @pytest.fixture(scope="module")
@@ -69,9 +70,13 @@ def python(tmp_path_factory):
     venv.create(path, with_pip=True)
     python = path / "bin" / "python"
     try:
-        done = subprocess.run([python, "-m", "pip", "install", "--quiet", "--retries", "1",
-                               GENERATOR], capture_output=True, text=True, timeout=150,
-                              check=False)
+        done = subprocess.run(
+            [python, "-m", "pip", "install", "--quiet", "--retries", "1", GENERATOR],
+            capture_output=True,
+            text=True,
+            timeout=150,
+            check=False,
+        )
     except subprocess.TimeoutExpired:
         pytest.skip(f"{GENERATOR} cannot be had: pip fetched nothing in time")
     if done.returncode != 0:
@@ -89,15 +94,33 @@ def test_a_generated_client_works(directory, python, tmp_path):
         document.write_bytes(httpx.get(f"{url}/openapi.json", timeout=30).content)
         assert json.loads(document.read_text())["openapi"].startswith("3.")
         made = subprocess.run(
-            [python.parent / "openapi-python-client", "generate", "--path", document,
-             "--output-path", tmp_path / "client", "--meta", "none", "--overwrite"],
-            capture_output=True, text=True, timeout=120, check=False)
+            [
+                python.parent / "openapi-python-client",
+                "generate",
+                "--path",
+                document,
+                "--output-path",
+                tmp_path / "client",
+                "--meta",
+                "none",
+                "--overwrite",
+            ],
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=False,
+        )
         assert made.returncode == 0, made.stdout + made.stderr
         assert "will not be generated" not in made.stdout + made.stderr, made.stdout + made.stderr
         (tmp_path / "client").rename(tmp_path / "quorate_client")
-        ran = subprocess.run([python, "-c", SESSION, url], capture_output=True, text=True,
-                             timeout=120, check=False,
-                             env={**os.environ, "PYTHONPATH": str(tmp_path)})
+        ran = subprocess.run(
+            [python, "-c", SESSION, url],
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=False,
+            env={**os.environ, "PYTHONPATH": str(tmp_path)},
+        )
         assert ran.returncode == 0, ran.stderr
 
 
@@ -110,8 +133,10 @@ def complaint(schema, value, place="answer"):
         return f"{place} is {type(value).__name__}, not {schema['type']}"
     parts = []
     if isinstance(value, dict):
-        parts = [(schema.get("properties", {}).get(name, {}), each, f"{place}.{name}")
-                 for name, each in value.items()]
+        parts = [
+            (schema.get("properties", {}).get(name, {}), each, f"{place}.{name}")
+            for name, each in value.items()
+        ]
     elif isinstance(value, list):
         parts = [(schema.get("items", {}), each, f"{place}[]") for each in value]
     return next(filter(None, (complaint(*part) for part in parts)), "")
@@ -130,6 +155,7 @@ def test_the_committed_openapi_file_matches_the_server(directory):
 
 def create_one_object_of_each_kind(http):
     """Names them all "1". Returns the URLs of the routes that need other arguments."""
+
     def ask(method, path, **body):
         return http.request(method, path, json=body).raise_for_status().json()
 
@@ -145,12 +171,14 @@ def create_one_object_of_each_kind(http):
     ask("PUT", "/v1/workers/1", lease="1h")
     ask("POST", "/v1/runs/1/tasks", suite="1", tasks=[{"name": "1", "payload": "{}"}], last=True)
     ask("POST", "/v1/jobs/1/submit", script="SELECT 1")
-    job, = ask("POST", "/v1/stream-workers/1/take", slots=1, lease="1m")["jobs"]
+    (job,) = ask("POST", "/v1/stream-workers/1/take", slots=1, lease="1m")["jobs"]
     ask("POST", "/v1/stream-workers/1/complete", job="1", token=job["token"], number=1, state="x")
     ask("POST", "/api/tasks/submit", task_id="1")
     wait_until(lambda: http.post("/cluster/backup/open?backup=1&group=1").json()["ready"])
-    return {"/cluster/backup/snapshot": "/cluster/backup/snapshot?backup=1&group=1",
-            "/cluster/backup/log": "/cluster/backup/log?group=0&after=1&through=2"}
+    return {
+        "/cluster/backup/snapshot": "/cluster/backup/snapshot?backup=1&group=1",
+        "/cluster/backup/log": "/cluster/backup/log?group=0&after=1&through=2",
+    }
 
 
 def test_responses_match_their_schemas(directory, tmp_path):
@@ -160,14 +188,20 @@ def test_responses_match_their_schemas(directory, tmp_path):
         node = cluster.nodes[1]
         node.start()
         wait_until(node.ready)
-        with httpx.Client(base_url=f"http://127.0.0.1:{node.http}", timeout=30,
-                          headers={"Authorization": f"Bearer {ROOT}"},
-                          follow_redirects=True) as http:
+        with httpx.Client(
+            base_url=f"http://127.0.0.1:{node.http}",
+            timeout=30,
+            headers={"Authorization": f"Bearer {ROOT}"},
+            follow_redirects=True,
+        ) as http:
             targets = create_one_object_of_each_kind(http)
             for path, methods in http.get("/openapi.json").json()["paths"].items():
                 content = "get" in methods and methods["get"]["responses"]["200"]["content"]
-                if not content or "text/event-stream" in content or path.startswith(
-                        ("/ui/assets", "/cluster/history")):
+                if (
+                    not content
+                    or "text/event-stream" in content
+                    or path.startswith(("/ui/assets", "/cluster/history"))
+                ):
                     continue
                 answer = http.get(targets.get(path) or re.sub(r"\{\w+\}", "1", path))
                 assert answer.status_code == 200, (path, answer.text)
@@ -180,6 +214,7 @@ def test_responses_match_their_schemas(directory, tmp_path):
 def test_the_openapi_schemas_list_all_fields_of_key_reads_and_comparisons(directory):
     def schema(part):
         return part["content"]["application/json"]["schema"]
+
     with Cluster(directory, count=1) as cluster:
         node = cluster.start().nodes[1]
         with redis.Redis(port=node.resp, socket_timeout=30) as client:
@@ -193,38 +228,58 @@ def test_the_openapi_schemas_list_all_fields_of_key_reads_and_comparisons(direct
             for key in "hash", "bytes":
                 item = http.get(f"/v1/kv/{key}", headers={"Accept": "application/json"}).json()
                 assert set(item) <= set(
-                    schema(paths["/v1/kv/{key}"]["get"]["responses"]["200"])["properties"])
+                    schema(paths["/v1/kv/{key}"]["get"]["responses"]["200"])["properties"]
+                )
             said = http.post("/v1/kv:txn", json={"compare": [{"no such": 1}]}).json()["error"]
             compare = schema(paths["/v1/kv:txn"]["post"]["requestBody"])["properties"]["compare"]
             assert set(said["message"].split("known here: ")[1].split(", ")) == set(
-                compare["items"]["properties"])
+                compare["items"]["properties"]
+            )
 
 
 def test_the_server_refuses_parameters_outside_their_openapi_bounds(directory):
     """The server rejects values outside the bounds of the schema."""
-    wrong = {"consistency": "strong", "timeout": "soon", "ttl": "-1s", "limit": -1, "offset": -1,
-             "when": "now", "format": "xml"}
+    wrong = {
+        "consistency": "strong",
+        "timeout": "soon",
+        "ttl": "-1s",
+        "limit": -1,
+        "offset": -1,
+        "when": "now",
+        "format": "xml",
+    }
     with Cluster(directory, count=1) as cluster, httpx.Client(timeout=30) as http:
         cluster.start()
         url = f"http://127.0.0.1:{cluster.nodes[1].http}"
         document = http.get(f"{url}/openapi.json").json()
-        bounded = [(method, path, each["name"], each["schema"])
-                   for path, methods in document["paths"].items()
-                   for method, operation in methods.items()
-                   for each in operation["parameters"]
-                   if each["in"] == "query" and each["name"] in wrong]
+        bounded = [
+            (method, path, each["name"], each["schema"])
+            for path, methods in document["paths"].items()
+            for method, operation in methods.items()
+            for each in operation["parameters"]
+            if each["in"] == "query" and each["name"] in wrong
+        ]
         assert len(bounded) >= 50
-        keys = [each["schema"] for methods in document["paths"].values()
-                for operation in methods.values() for each in operation["parameters"]
-                if each["name"] == "Idempotency-Key"]
+        keys = [
+            each["schema"]
+            for methods in document["paths"].values()
+            for operation in methods.values()
+            for each in operation["parameters"]
+            if each["name"] == "Idempotency-Key"
+        ]
         assert keys and all((key["minLength"], key["maxLength"]) == (1, 256) for key in keys)
         for key, status in (("k" * 256, 200), ("k" * 257, 400)):
-            assert http.put(f"{url}/v1/kv/a", content="x",
-                            headers={"Idempotency-Key": key}).status_code == status
+            assert (
+                http.put(
+                    f"{url}/v1/kv/a", content="x", headers={"Idempotency-Key": key}
+                ).status_code
+                == status
+            )
         for method, path, name, schema in bounded:
             assert {"enum", "pattern", "minimum"} & set(schema), (path, name)
-            said = http.request(method, url + re.sub(r"\{\w+\}", "1", path),
-                                params={name: wrong[name]})
+            said = http.request(
+                method, url + re.sub(r"\{\w+\}", "1", path), params={name: wrong[name]}
+            )
             assert said.status_code == 400, (method, path, name, said.text)
 
 
@@ -240,8 +295,9 @@ def test_the_description_lists_every_field_of_a_request_body(directory):
                 body = operation.get("requestBody", {"content": {}})["content"]
                 if "application/json" not in body:
                     continue
-                answer = http.request(method, url + re.sub(r"\{\w+\}", "1", path),
-                                      json={"no such": 1})
+                answer = http.request(
+                    method, url + re.sub(r"\{\w+\}", "1", path), json={"no such": 1}
+                )
                 said = answer.json()["error"]["message"]
                 assert answer.status_code == 400 and "known here: " in said, (path, said)
                 known = set(said.split("known here: ")[1].split(", "))

@@ -3,6 +3,7 @@
 
 The one in C++ is the ctest test examples.embedded_shop.
 """
+
 import json
 import os
 import pathlib
@@ -21,9 +22,14 @@ LOCUST = ROOT / "build/venv-locust/bin/locust"
 def output_of(*command, stdin="", **environment):
     path = f"{pathlib.Path(BINARY).parent}:{LOCUST.parent}:{os.environ['PATH']}"
     done = subprocess.run(
-        command, cwd=ROOT / "examples", input=stdin, capture_output=True, text=True, check=False,
-        env={**os.environ, "PYTHONPATH": str(ROOT / "clients/python"), **environment,
-             "PATH": path})
+        command,
+        cwd=ROOT / "examples",
+        input=stdin,
+        capture_output=True,
+        text=True,
+        check=False,
+        env={**os.environ, "PYTHONPATH": str(ROOT / "clients/python"), **environment, "PATH": path},
+    )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -47,8 +53,9 @@ def test_the_data_of_the_concord_example_survives_the_crash_of_its_leader(direct
     assert "all 1000 sessions" in said and "allowed, allowed, rate limited" in said
 
 
-needs_streams = pytest.mark.skipif(not pathlib.Path(BINARY).with_name("quorate-stream").exists(),
-                                   reason="run ./dev build stream")
+needs_streams = pytest.mark.skipif(
+    not pathlib.Path(BINARY).with_name("quorate-stream").exists(), reason="run ./dev build stream"
+)
 
 
 def results_of(job, records):
@@ -60,15 +67,23 @@ def results_of(job, records):
 @needs_streams
 @pytest.mark.parametrize("job, factor", [("simple", 2), ("chained", 4)])
 def test_a_stateless_benchmark_job_keeps_the_timestamp_as_a_number(job, factor):
-    records = [{"id": n, "value": n, "timestamp": millis}
-               for n, millis in enumerate([0, 1_767_225_600_123, 1_767_225_600_123.25])]
-    assert results_of(job, records) == [{**record, "value": factor * record["value"]}
-                                        for record in records[1:]]
+    records = [
+        {"id": n, "value": n, "timestamp": millis}
+        for n, millis in enumerate([0, 1_767_225_600_123, 1_767_225_600_123.25])
+    ]
+    assert results_of(job, records) == [
+        {**record, "value": factor * record["value"]} for record in records[1:]
+    ]
 
 
 @needs_streams
 def test_the_stateful_benchmark_job_sums_by_key_and_window():
-    records = [{"key": key, "value": n, "timestamp": n * 50}
-               for key, n in (("a", 1), ("b", 2), ("a", 101), ("a", 201))]
+    records = [
+        {"key": key, "value": n, "timestamp": n * 50}
+        for key, n in (("a", 1), ("b", 2), ("a", 101), ("a", 201))
+    ]
     assert sorted((row["key"], row["total"]) for row in results_of("stateful", records)) == [
-        ("a", 102), ("a", 201), ("b", 2)]
+        ("a", 102),
+        ("a", 201),
+        ("b", 2),
+    ]

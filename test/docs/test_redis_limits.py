@@ -1,12 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """The guide's table of the limits of the Redis port has the numbers of the code."""
+
 import pathlib
 import re
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-SOURCES = ["kv/machine/redis_executor.cc", "base/limits.h", "listener/byte_budget.h",
-           "resp/commands/command_spec.h", "resp/client/transaction.cc",
-           "resp/protocol/server.h", "resp/client/blocked_pop.h"]
+SOURCES = [
+    "kv/machine/redis_executor.cc",
+    "base/limits.h",
+    "listener/byte_budget.h",
+    "resp/commands/command_spec.h",
+    "resp/client/transaction.cc",
+    "resp/protocol/server.h",
+    "resp/client/blocked_pop.h",
+]
 # The beginning of each row, and the constants whose values it must show.
 ROWS = {
     "one command": ["kRequestBytesMax", "kRespArgumentsMax"],
@@ -17,8 +24,11 @@ ROWS = {
     "server and connection commands in a MULTI": ["kSlowCommandsMax", "kPostCommitCommandsMax"],
     "keys of a `KV.*` command": ["kBatchItemsMax"],
     "the commands and the watched keys of a MULTI": [
-        "kTransactionBytesMax", "kArgumentOverheadBytes", "kWatchedKeyBytes",
-        "kHandlerCommandBytes"],
+        "kTransactionBytesMax",
+        "kArgumentOverheadBytes",
+        "kWatchedKeyBytes",
+        "kHandlerCommandBytes",
+    ],
     "strings that a MULTI writes": ["kKvWorkBytesMax"],
     "work and memory": [],
     "pending commands": ["kRespInFlightMax"],
@@ -50,8 +60,10 @@ def value_of(name):
 
 def numbers_in(text):
     units = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20}
-    return {int(digits.replace(",", "")) * units[unit]
-            for digits, unit in re.findall(r"(\d[\d,]*) ?(KiB|MiB)?", text)}
+    return {
+        int(digits.replace(",", "")) * units[unit]
+        for digits, unit in re.findall(r"(\d[\d,]*) ?(KiB|MiB)?", text)
+    }
 
 
 def test_each_documented_limit_matches_the_code():

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """`quorate tour` succeeds, and leaves no files or processes behind."""
+
 import os
 import pathlib
 import pty
@@ -22,8 +23,11 @@ WITHIN = 180
 def place(tmp_path):
     """The tour's environment. Its temporary directory must be empty afterwards."""
     screen = ("DISPLAY", "WAYLAND_DISPLAY")
-    yield {**{name: value for name, value in os.environ.items() if name not in screen},
-           "TMPDIR": str(tmp_path), "QUORATE_LOG_LEVEL": "nonsense"}
+    yield {
+        **{name: value for name, value in os.environ.items() if name not in screen},
+        "TMPDIR": str(tmp_path),
+        "QUORATE_LOG_LEVEL": "nonsense",
+    }
     assert not list(tmp_path.iterdir())
 
 
@@ -41,8 +45,14 @@ def servers_of(place):
 
 
 def test_the_tour_kills_a_node_and_loses_nothing(place):
-    done = subprocess.run([BINARY, "tour", "--quick"], env=place, capture_output=True, text=True,
-                          timeout=WITHIN, check=False)
+    done = subprocess.run(
+        [BINARY, "tour", "--quick"],
+        env=place,
+        capture_output=True,
+        text=True,
+        timeout=WITHIN,
+        check=False,
+    )
     assert done.returncode == 0, done
     acknowledged = re.search(r"killed node [123]; (\d+) increments acknowledged", done.stdout)[1]
     assert f"$ quorate kv get tour/counter\n    {acknowledged}\n" in done.stdout
@@ -55,8 +65,14 @@ def test_the_tour_kills_a_node_and_loses_nothing(place):
 
 def test_the_tour_uses_only_the_ports_that_it_is_given(place):
     with socket.create_server(("127.0.0.1", 8951)):
-        done = subprocess.run([BINARY, "tour", "--quick", "--port-offset", "950"], env=place,
-                              capture_output=True, text=True, timeout=WITHIN, check=False)
+        done = subprocess.run(
+            [BINARY, "tour", "--quick", "--port-offset", "950"],
+            env=place,
+            capture_output=True,
+            text=True,
+            timeout=WITHIN,
+            check=False,
+        )
     assert done.returncode != 0 and "a port is in use" in done.stdout + done.stderr, done
 
 
@@ -66,8 +82,15 @@ def test_the_tour_removes_its_data_from_an_existing_cluster(place, tmp_path_fact
         nodes = ",".join(f"127.0.0.1:{node.http}" for node in cluster.nodes.values())
 
         def ask(*words):
-            return subprocess.run([BINARY, *words, "--node", nodes], env=place, text=True,
-                                  capture_output=True, timeout=WITHIN, check=True).stdout
+            return subprocess.run(
+                [BINARY, *words, "--node", nodes],
+                env=place,
+                text=True,
+                capture_output=True,
+                timeout=WITHIN,
+                check=True,
+            ).stdout
+
         ask("kv", "put", "mine", "stays")
         assert "A node dies" not in ask("tour", "--quick")
         assert ask("kv", "scan") == "mine\tstays\n"
@@ -77,10 +100,12 @@ def test_the_tour_removes_its_data_from_an_existing_cluster(place, tmp_path_fact
 
 class Terminal:
     """Runs the tour in a pseudo-terminal."""
+
     def __init__(self, place):
         self.side, its = pty.openpty()
-        self.tour = subprocess.Popen([BINARY, "tour"], env=place, stdin=its, stdout=its, stderr=its,
-                                     start_new_session=True)
+        self.tour = subprocess.Popen(
+            [BINARY, "tour"], env=place, stdin=its, stdout=its, stderr=its, start_new_session=True
+        )
         os.close(its)
         self.text = ""  # output that until() has not consumed yet
 

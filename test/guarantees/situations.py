@@ -5,6 +5,7 @@ A situation has three dimensions: the role of the client's node, the shape of th
 kind of keyspace. Each class below changes one of them, and proves that its change has held. A
 combination inherits from one class of each dimension. Some situations also have a fault.
 """
+
 import contextlib
 import functools
 import itertools
@@ -57,7 +58,8 @@ def allows_retry(error):
     if isinstance(error, redis.exceptions.ClusterDownError):  # redis-py removes this code
         return True
     return not isinstance(error, redis.ResponseError) or bool(
-        re.match("BUSY|TIMEOUT|UNKNOWN", str(error)))
+        re.match("BUSY|TIMEOUT|UNKNOWN", str(error))
+    )
 
 
 def escape(path):
@@ -78,6 +80,7 @@ def cluster_of(node):
 class Situation:
     """The default: three nodes, a durable keyspace, and a client at a follower. `node` is the
     client's node, and `peer` another one that stays in the majority."""
+
     name = "default"
     count = 3
     settings = {**STEADY, "cluster.groups": 1, "cluster.partitions": 1}
@@ -114,9 +117,15 @@ class Situation:
 
     def redis(self, node, protocol=2, token=None):
         with self.reaching(node):
-            client = redis.Redis(port=node.resp, socket_timeout=self.timeout_at(node), retry=None,
-                                 single_connection_client=True, decode_responses=True,
-                                 protocol=protocol, password=token or self.token)
+            client = redis.Redis(
+                port=node.resp,
+                socket_timeout=self.timeout_at(node),
+                retry=None,
+                single_connection_client=True,
+                decode_responses=True,
+                protocol=protocol,
+                password=token or self.token,
+            )
         self.cleanup.callback(client.close)
         client.execute_command("KV.USE", self.keyspace)
         return client
@@ -146,8 +155,10 @@ class Situation:
         fault explains, it retries at the peer, with the same idempotency key."""
         headers = {"Idempotency-Key": uuid.uuid4().hex} if self.faulty_node else {}
         while True:
-            with self.allowing_errors(), contextlib.closing(
-                    node.client(self.timeout_at(node))) as client:
+            with (
+                self.allowing_errors(),
+                contextlib.closing(node.client(self.timeout_at(node))) as client,
+            ):
                 text = json.dumps(body) if body else None
                 return raise_error(client.call(*escape(request).split(), text, headers).json())
             node = self.peer
@@ -163,14 +174,20 @@ class Situation:
                     return event
                 assert time.monotonic() < deadline, "the watch reports progress, but no event"
             raise Refused("the watch has ended")
+
         return iter(next_event, None)
 
     def run(self, node, *words):
         """Runs the command line, and returns its output."""
         token = ["--token", self.token] if self.token else []
         with self.reaching(node):
-            done = subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}", *token],
-                                  capture_output=True, text=True, timeout=120, check=False)
+            done = subprocess.run(
+                [BINARY, *words, "--node", f"127.0.0.1:{node.http}", *token],
+                capture_output=True,
+                text=True,
+                timeout=120,
+                check=False,
+            )
         if done.returncode != 0:
             raise (Refused if done.returncode in (3, 4) else Rejected)(done.stdout + done.stderr)
         return done.stdout
@@ -223,8 +240,9 @@ class Situation:
                 self.node = self.other_node()
 
     def other_node(self):
-        return next(node for node in self.cluster.running()
-                    if node not in (self.peer, self.faulty_node))
+        return next(
+            node for node in self.cluster.running() if node not in (self.peer, self.faulty_node)
+        )
 
     @classmethod
     def has_events(cls):
@@ -243,8 +261,11 @@ class Situation:
 
     def leader_of(self, key):
         slot = redis.crc.key_slot(key.encode())
-        port = next(leader[1] for first, last, leader, *_
-                    in self.redis(self.peer).execute_command("KV.SLOTS") if first <= slot <= last)
+        port = next(
+            leader[1]
+            for first, last, leader, *_ in self.redis(self.peer).execute_command("KV.SLOTS")
+            if first <= slot <= last
+        )
         return next(node for node in self.cluster.running() if node.resp == port)
 
     def transfer_leaderships(self):
@@ -252,6 +273,7 @@ class Situation:
             row = self.group(group)
             heir = next(voter for voter in row["voters"] if voter != row["leader"])
             return self.http(self.peer).post("/cluster/transfer", {"group": group, "to": heir}).ok
+
         for group in range(1, self.settings["cluster.groups"] + 1):
             wait_until(lambda group=group: transfer(group))
 
@@ -260,9 +282,11 @@ class Situation:
         """Kills the leader, and as many other nodes as the cluster may lose. Yields a survivor."""
         self.heal()
         leader = self.leader()
-        nodes = sorted(self.cluster.running(),
-                       key=lambda node: (node is not leader, not node.has_replica(GROUP)))
-        victims = nodes[:(self.settings.get("cluster.replication", self.count) - 1) // 2]
+        nodes = sorted(
+            self.cluster.running(),
+            key=lambda node: (node is not leader, not node.has_replica(GROUP)),
+        )
+        victims = nodes[: (self.settings.get("cluster.replication", self.count) - 1) // 2]
         for node in victims:
             node.kill()
         try:
@@ -327,8 +351,11 @@ class Situation:
         self.choose_nodes()
 
     def choose_nodes(self):
-        self.node = next(node for node in self.cluster.running()
-                         if node is not self.peer and node.has_replica(GROUP))
+        self.node = next(
+            node
+            for node in self.cluster.running()
+            if node is not self.peer and node.has_replica(GROUP)
+        )
 
     def begin_change(self):
         pass
@@ -354,6 +381,7 @@ class Situation:
 
 class Secured(Situation):
     """The tests of access control add this to each situation."""
+
     token = ROOT
 
     def __init__(self, directory):
@@ -386,6 +414,7 @@ class LosesPower(Situation):
 
 # ---- the role of the client's node --------------------------------------------------------------
 
+
 class Leads(Situation):
     name = "leader"
 
@@ -403,8 +432,11 @@ class ThreeReplicas(Situation):
         self.settings = {**self.settings, "cluster.replication": 3}
 
     def choose_nodes(self):
-        self.node = wait_until(lambda: next(
-            (node for node in self.cluster.running() if not node.has_replica(GROUP)), None))
+        self.node = wait_until(
+            lambda: next(
+                (node for node in self.cluster.running() if not node.has_replica(GROUP)), None
+            )
+        )
 
     def is_voter(self):
         return self.node.number in self.group()["voters"]
@@ -467,8 +499,10 @@ class LosesReplica(ThreeReplicas):
 
 # ---- faults -------------------------------------------------------------------------------------
 
+
 class Fault(Situation):
     """The client must get the right result, or an error. It must not wait for ever."""
+
     is_active = False
 
     def choose_nodes(self):
@@ -521,6 +555,7 @@ class LosesLeader(Fault):
 
 class Failover(LosesLeader):
     """The leader is killed while requests are in flight. The client is at a follower."""
+
     name = "failover"
 
     def begin_fault(self):
@@ -574,6 +609,7 @@ class LeaderIsCutOff(LosesLeader, IsCutOff):
 
 class DiskHangs(Fault):
     """The client's node is a follower that can no longer append to its log."""
+
     name = "hung disk"
 
     def make_cluster(self, **options):
@@ -605,6 +641,7 @@ class DiskHangs(Fault):
 
 # ---- the shape of the cluster -------------------------------------------------------------------
 
+
 class FiveNodes(Situation):
     name = "five nodes"
     count = 5
@@ -612,6 +649,7 @@ class FiveNodes(Situation):
 
 class SeveralProcesses(Situation):
     """Each connection goes to any process of its machine."""
+
     name = "processes"
     settings = {**Situation.settings, "processes": 2, "cluster.groups": 4}
 
@@ -633,6 +671,7 @@ class SeveralProcesses(Situation):
 
 class Restored(Situation):
     """The source of the backup had higher terms, and had used the backing of its cache."""
+
     name = "restored"
 
     def populate(self, node):
@@ -657,6 +696,7 @@ class Restored(Situation):
 
 class Upgrading(Situation):
     """Only the client's node runs this release. QUORATE_OLD_BINARY has the previous one."""
+
     name = "upgrading"
 
     def make_cluster(self, **options):
@@ -693,6 +733,7 @@ class Upgrading(Situation):
 
 # ---- the kind of keyspace -----------------------------------------------------------------------
 
+
 class KeyspaceKind(Situation):
     def prove(self):
         super().prove()
@@ -712,6 +753,7 @@ class LocalReads(KeyspaceKind):
 
 class Partitioned(KeyspaceKind):
     """Queues have partitions too."""
+
     name = "partitions"
     keyspace_options = {"partitions": 4}
     settings = {**Situation.settings, "cluster.groups": 4}
@@ -725,6 +767,7 @@ class Partitioned(KeyspaceKind):
 class Recreated(KeyspaceKind):
     """The keyspace was used and dropped before. So were the queue, the lock and the run that belong
     to each new name."""
+
     name = "recreated"
 
     def arrange(self):
@@ -755,6 +798,7 @@ class Recreated(KeyspaceKind):
 
 class Spilled(KeyspaceKind):
     """Every node moves every value out of memory immediately."""
+
     name = "spilled"
 
     def __init__(self, directory):

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """One test for each guarantee of docs/guarantees.md. The gate runs them in a few situations, and
 `./dev verify guarantees` in all."""
+
 import contextlib
 import json
 import pathlib
@@ -14,10 +15,30 @@ import pytest
 import redis
 
 from redis_attacks import SLOW_SCRIPTS
-from situations import (ERRORS, SITUATIONS, DiskHangs, Failover, HasNoReplica, Leads, LocalReads,
-                        LosesLeader, LosesPower, Partitioned, Recreated, Refused, Rejected, Secured,
-                        SeveralProcesses, Situation, Volatile, cluster_of, combine,
-                        draw_combination, escape, raise_error)
+from situations import (
+    ERRORS,
+    SITUATIONS,
+    DiskHangs,
+    Failover,
+    HasNoReplica,
+    Leads,
+    LocalReads,
+    LosesLeader,
+    LosesPower,
+    Partitioned,
+    Recreated,
+    Refused,
+    Rejected,
+    Secured,
+    SeveralProcesses,
+    Situation,
+    Volatile,
+    cluster_of,
+    combine,
+    draw_combination,
+    escape,
+    raise_error,
+)
 from stream_cluster import Workers
 from stream_engine import ENGINE
 from waiting import wait_until
@@ -108,6 +129,7 @@ def run_once(situation, check, delay_max, event):
 def guarantee(exceptions=None, is_prompt=False, event=None, addition=None):
     """`exceptions` has the reason for each situation in which the guarantee does not apply. `event`
     names what the test must cause, if the situation has events."""
+
     def decorate(check):
         def test(stage, request):
             for kind, reason in (exceptions or {}).items():
@@ -120,12 +142,16 @@ def guarantee(exceptions=None, is_prompt=False, event=None, addition=None):
             keeps_power = addition is LosesPower and (is_gate or not stage.kind.has_events())
             try:
                 situation = stage.enter(None if keeps_power else addition)
-                assert any(run_once(situation, check, delay_max, None if keeps_power else event)
-                           for _ in range(10)), "the leader keeps moving"
+                assert any(
+                    run_once(situation, check, delay_max, None if keeps_power else event)
+                    for _ in range(10)
+                ), "the leader keeps moving"
             except BaseException:
                 stage.close(has_failed=True)  # so that the next test does not fail because of it
                 raise
+
         return test
+
     return decorate
 
 
@@ -153,6 +179,7 @@ def expect_error(pattern, client, *words):
 
 # ---- keys ---------------------------------------------------------------------------------------
 
+
 @guarantee(DURABLE_ONLY, event="a power cut", addition=LosesPower)
 def test_no_write_is_lost(s):
     acknowledged = []
@@ -175,9 +202,13 @@ def test_no_read_is_stale(s):
         assert there.get(key) == str(-number)
 
 
-@guarantee({Leads: "The test pauses the leader, so the exception would apply",
-            DiskHangs: "The test pauses the leader, which would leave no majority",
-            **ONE_PARTITION})
+@guarantee(
+    {
+        Leads: "The test pauses the leader, so the exception would apply",
+        DiskHangs: "The test pauses the leader, which would leave no majority",
+        **ONE_PARTITION,
+    }
+)
 def test_no_old_value_comes_back(s):
     key, here, there = s.new_name(), s.redis(s.node), s.redis(s.peer)
     path = escape(f"/v1/kv/{key}?keyspace={s.keyspace}")
@@ -231,6 +262,7 @@ def test_a_retry_runs_once(s):
         while True:
             with s.allowing_errors():
                 return [client.execute_command(*increment(number)) for client in (s.here, s.there)]
+
     for number in s.rounds():
         assert retry(number) == [number + 1] * 2
         with s.allowing_errors():
@@ -245,13 +277,15 @@ def test_a_retry_runs_once(s):
 def test_a_watch_gets_every_change(s):
     """Some rounds leave a backlog, while other watches are idle."""
     prefix, writer = s.new_name(), s.redis(s.peer)
-    events, *idle = (s.watch(s.node, f"/v1/kv:watch?keyspace={s.keyspace}&prefix={prefix}{at}/")
-                     for at in range(21))
+    events, *idle = (
+        s.watch(s.node, f"/v1/kv:watch?keyspace={s.keyspace}&prefix={prefix}{at}/")
+        for at in range(21)
+    )
     assert all(next(each)["type"] == "ready" for each in (events, *idle))
     for number in s.rounds():
         keys = [f"{prefix}0/{number}-{at}" for at in range(5_000 if 5 <= number < 9 else 3)]
         for begin in range(0, len(keys), 500):
-            writer.mset(dict.fromkeys(keys[begin:begin + 500], "value"))
+            writer.mset(dict.fromkeys(keys[begin : begin + 500], "value"))
         assert [next(events)["key"] for _ in keys] == keys
     writer.set(f"{prefix}7/", "value")
     assert next(idle[6])["type"] == "put"
@@ -259,17 +293,22 @@ def test_a_watch_gets_every_change(s):
 
 # ---- Redis commands and messages ----------------------------------------------------------------
 
+
 @guarantee(ONE_PARTITION)
 def test_a_transaction_is_atomic(s):
     name = s.new_name()
 
     def total(client):
         return sum(int(value or 0) for value in client.mget(name + "a", name + "b"))
+
     for _ in s.rounds():
         with s.allowing_errors():
             s.here.execute_command("WATCH", name + "a")
-            s.there.connection.send_packed_command(s.there.connection.pack_commands(
-                [["MULTI"], ["INCR", name + "a"], ["DECR", name + "b"], ["EXEC"]]))
+            s.there.connection.send_packed_command(
+                s.there.connection.pack_commands(
+                    [["MULTI"], ["INCR", name + "a"], ["DECR", name + "b"], ["EXEC"]]
+                )
+            )
             assert total(s.here) == 0
             assert [receive(s.there) for _ in range(4)][-1] is not None
             replies = [s.here.execute_command(*words) for words in (["MULTI"], ["PING"], ["EXEC"])]
@@ -321,6 +360,7 @@ def test_a_blocking_pop_gets_its_element(s):
                 element = int(receive(client)[1])
                 waiting = begin_to_wait()
                 return element
+
     waiting = begin_to_wait()
     for number in s.rounds():
         s.there.rpush(key, number)
@@ -384,6 +424,7 @@ def test_a_tracking_client_sees_its_own_write(s):
 
 # ---- locks --------------------------------------------------------------------------------------
 
+
 def acquire(s, node, lock, owner, **options):
     return s.call(node, f"POST /v1/locks/{lock}/acquire", owner=owner, **{"lease": "5m", **options})
 
@@ -413,6 +454,7 @@ def test_a_lock_has_one_holder(s):
         send(waiter, "LOCK.ACQUIRE", lock, "EXCLUSIVE", lock + "second", "WAIT", 600_000)
         if waiter.connection.can_read(0.02):
             pytest.fail(f"a second holder has the token {receive(waiter)}")  # or raises an error
+
     begin_to_wait()
     with outliving_a_holder(s):
         for _ in s.rounds():
@@ -457,6 +499,7 @@ def test_a_lock_watch_shows_the_holder(s):
         events = s.watch(s.node, f"/v1/locks:watch?prefix={prefix}")
         assert [next(events)["type"] for _ in range(2)] == ["lock", "ready"]
         return events
+
     prefix = s.new_name()
     acquire(s, s.peer, prefix + "held", prefix)
     if not s.may_refuse:
@@ -472,6 +515,7 @@ def test_a_lock_watch_shows_the_holder(s):
 
 
 # ---- queues -------------------------------------------------------------------------------------
+
 
 def consume(s, node, queue, wait="10m", lease="5m"):
     return s.call(node, f"POST /v1/queues/{queue}/consume", lease=lease, wait=wait)["messages"]
@@ -538,13 +582,17 @@ def test_a_message_id_is_enqueued_once(s):
     queue = s.new_queue()
     for number in s.rounds():
         for node in s.peer, s.node:
-            s.call(node, f"POST /v1/queues/{queue}/produce",
-                   messages=[{"body": "body", "id": str(number)}])
+            s.call(
+                node,
+                f"POST /v1/queues/{queue}/produce",
+                messages=[{"body": "body", "id": str(number)}],
+            )
         deliver(s, queue, "body")
         assert not consume(s, s.peer, queue, "0s")
 
 
 # ---- the cache ----------------------------------------------------------------------------------
+
 
 @guarantee(ONE_PARTITION)
 def test_no_cached_value_is_stale(s):
@@ -575,6 +623,7 @@ def test_a_backing_gets_every_write(s):
 
     def is_excused(term):
         return isinstance(s, LosesLeader) and term == s.first_term < s.group()["term"]
+
     for _ in s.rounds():
         term, is_saved = s.group()["term"], put()
         wait_until(lambda term=term, is_saved=is_saved: is_saved() or is_excused(term), 20)
@@ -592,15 +641,21 @@ def test_a_backing_gets_every_write(s):
 
 # ---- tasks --------------------------------------------------------------------------------------
 
+
 def take(s, node, pool, worker, wait):
     instance = s.call(node, f"PUT /v1/workers/{worker}", pool=pool, lease="5m", cpu=8)
-    return s.call(node, f"POST /v1/workers/{worker}/take", pool=pool, number=1, wait=wait,
-                  **instance)["tasks"]
+    return s.call(
+        node, f"POST /v1/workers/{worker}/take", pool=pool, number=1, wait=wait, **instance
+    )["tasks"]
 
 
 def report(s, node, pool, task, verdict):
-    s.call(node, "POST /v1/attempts/report", pool=pool,
-           results=[{"attempt": task["attempt"], "verdict": verdict}])
+    s.call(
+        node,
+        "POST /v1/attempts/report",
+        pool=pool,
+        results=[{"attempt": task["attempt"], "verdict": verdict}],
+    )
 
 
 @guarantee(WITHOUT_KEYS, is_prompt=True)
@@ -620,8 +675,14 @@ def test_a_task_has_one_result(s):
 
 def start_task_worker(s, node, pool, name):
     # Only a worker that is cut off should lose its lease.
-    worker = Worker(cluster_of(node), s.directory / pool / name, name, "--pool", pool,
-                    lease="6s" if s.is_cut_off(node) else "10m")
+    worker = Worker(
+        cluster_of(node),
+        s.directory / pool / name,
+        name,
+        "--pool",
+        pool,
+        lease="6s" if s.is_cut_off(node) else "10m",
+    )
     s.cleanup.callback(worker.kill)
     with s.reaching(node):
         worker.start()
@@ -634,8 +695,13 @@ def test_tasks_that_share_a_lock_run_in_turn(s):
 
     def submit(worker, command):
         payload = json.dumps({"command": command, "folder": str(folder)})
-        s.call(s.peer, "POST /v1/runs/run/tasks", pool=pool, tasks=[
-            {"name": worker, "labels": [worker], "locks": ["database"], "payload": payload}])
+        s.call(
+            s.peer,
+            "POST /v1/runs/run/tasks",
+            pool=pool,
+            tasks=[{"name": worker, "labels": [worker], "locks": ["database"], "payload": payload}],
+        )
+
     start_task_worker(s, s.node, pool, "first")
     start_task_worker(s, s.peer, pool, "second")
     submit("first", "flock file sh -c 'touch began; until [ -e end ]; do sleep 0.05; done'")
@@ -675,8 +741,12 @@ def test_a_stream_job_counts_each_event_once(s):
     name, client = s.new_name(), s.redis(s.peer)
     job, is_cut_off = name.strip("{}"), s.is_cut_off(s.node)
     first = start_stream_worker(s, s.node, job)
-    s.call(s.node, f"POST /v1/jobs/{job}/submit", pool=job,
-           script=JOB.replace("NAME", name).replace("SPACE", s.keyspace))
+    s.call(
+        s.node,
+        f"POST /v1/jobs/{job}/submit",
+        pool=job,
+        script=JOB.replace("NAME", name).replace("SPACE", s.keyspace),
+    )
     for number in s.rounds():
         client.xadd(name + "in", {"n": number})
         if number == 1:
@@ -692,6 +762,7 @@ def test_a_stream_job_counts_each_event_once(s):
 
 
 # ---- backups ------------------------------------------------------------------------------------
+
 
 def restore_key(s, source, key, *flags):
     client = s.redis(s.peer)
@@ -717,6 +788,7 @@ def test_an_archive_restores_any_time(s):
 
     def now_ms():
         return s.http(s.peer).insist("GET", "/cluster/backup/position").json()["at_ms"]
+
     name = s.run(s.node, "backup", "follow", archive, "--once").split("the name ")[1].split()[0]
     s.cleanup.callback(s.run, s.peer, "backup", "forget", name)
     for number in s.rounds(3):
@@ -730,10 +802,15 @@ def test_an_archive_restores_any_time(s):
 
 # ---- access control -----------------------------------------------------------------------------
 
+
 def create_reader(s, prefix):
     """Returns an access token, once every process of the client's node knows it."""
-    token = s.call(s.peer, "POST /access/tokens", name=prefix.strip("{}"),
-                   grants=[{"rights": ["read"], "prefix": prefix}])["token"]
+    token = s.call(
+        s.peer,
+        "POST /access/tokens",
+        name=prefix.strip("{}"),
+        grants=[{"rights": ["read"], "prefix": prefix}],
+    )["token"]
     wait_until(lambda: all(s.http(s.node, token).get("/v1/keyspaces").ok for _ in range(20)))
     return token
 
@@ -748,10 +825,17 @@ def test_a_request_needs_permission(s):
             root.set(key, number)
             assert root.get(key) == str(number)  # with local reads, the node now has a copy
         assert client.get(own) == str(number)
-        for words in (["SET", own, 0], ["GET", other], ["CACHE.GET", s.keyspace, other],
-                      ["EVAL_RO", f"return redis.call('get', '{other}')", 0], ["BLPOP", own, 0],
-                      ["SUBSCRIBE", other], ["LOCK.ACQUIRE", own, "EXCLUSIVE", own],
-                      ["QUEUE.PRODUCE", own, 0], ["TASK.SUBMIT", own, "task", "payload"]):
+        for words in (
+            ["SET", own, 0],
+            ["GET", other],
+            ["CACHE.GET", s.keyspace, other],
+            ["EVAL_RO", f"return redis.call('get', '{other}')", 0],
+            ["BLPOP", own, 0],
+            ["SUBSCRIBE", other],
+            ["LOCK.ACQUIRE", own, "EXCLUSIVE", own],
+            ["QUEUE.PRODUCE", own, 0],
+            ["TASK.SUBMIT", own, "task", "payload"],
+        ):
             expect_error("(?i)permission|may not|can't access", client, *words)
         for path in f"/v1/kv/{other}?keyspace={s.keyspace}", f"/v1/kv:watch?prefix={other}":
             assert http.get(escape(path)).status == 403

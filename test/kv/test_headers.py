@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Every route obeys or refuses each header that guards a write or selects data."""
+
 import re
 
 import httpx
@@ -41,8 +42,9 @@ def test_every_route_refuses_an_invalid_or_unsupported_option_header(http, heade
             if header == "If-None-Match" and method == "get":
                 continue  # the full response is always correct
             query = {"offset": 0 for each in operation["parameters"] if each["name"] == "offset"}
-            with http.stream(method, re.sub(r"\{\w+\}", "1", path), params=query,
-                             headers={header: value}) as response:
+            with http.stream(
+                method, re.sub(r"\{\w+\}", "1", path), params=query, headers={header: value}
+            ) as response:
                 if response.is_success or part.lower() not in response.read().decode().lower():
                     ignoring.append(f"{method} {path}")
     assert not ignoring

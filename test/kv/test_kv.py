@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests every key-value operation with third-party clients (curl, httpx) and the command line."""
+
 import json
 import re
 import subprocess
@@ -23,8 +24,13 @@ def shared(tmp_path_factory):
 
 
 def run(cluster, *words, stdin=None, within=60):
-    return subprocess.run([BINARY, *words, "--node", nodes_of(cluster)], input=stdin,
-                          capture_output=True, timeout=within, check=False)
+    return subprocess.run(
+        [BINARY, *words, "--node", nodes_of(cluster)],
+        input=stdin,
+        capture_output=True,
+        timeout=within,
+        check=False,
+    )
 
 
 @pytest.fixture
@@ -82,6 +88,7 @@ class Watcher:
 
 # ---- watch --------------------------------------------------------------------------------------
 
+
 def test_a_watch_delivers_each_change_once_in_order_with_its_previous_value(shared, http):
     watcher = Watcher(shared.nodes[1], prefix="{w1}")
     http.put("/v1/kv/{w1}a", content=b"1")
@@ -90,17 +97,28 @@ def test_a_watch_delivers_each_change_once_in_order_with_its_previous_value(shar
     http.put("/v1/kv/{w1}b?ttl=100ms", content=b"x")
     watcher.until(lambda: len(watcher.changes) == 5)
     seen = [(e["type"], e["key"], e.get("value"), e.get("previous")) for e in watcher.changes]
-    assert seen == [("put", "{w1}a", "1", None), ("put", "{w1}a", None, "1"),
-                    ("delete", "{w1}a", None, None), ("put", "{w1}b", "x", None),
-                    ("expire", "{w1}b", None, "x")]
+    assert seen == [
+        ("put", "{w1}a", "1", None),
+        ("put", "{w1}a", None, "1"),
+        ("delete", "{w1}a", None, None),
+        ("put", "{w1}b", "x", None),
+        ("expire", "{w1}b", None, "x"),
+    ]
     assert watcher.changes[1]["value_base64"] == "/zI="
     revisions = [e["revision"] for e in watcher.changes]
     assert revisions == sorted(set(revisions))
 
 
 def test_curl_reads_server_sent_events(shared, http):
-    command = ["curl", "-sN", "--max-time", "60", "-H", "Accept: text/event-stream",
-               f"http://127.0.0.1:{shared.nodes[3].http}/v1/kv:watch?prefix=%7Bw2%7D"]
+    command = [
+        "curl",
+        "-sN",
+        "--max-time",
+        "60",
+        "-H",
+        "Accept: text/event-stream",
+        f"http://127.0.0.1:{shared.nodes[3].http}/v1/kv:watch?prefix=%7Bw2%7D",
+    ]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as curl:
         assert curl.stdout.readline() == "event: ready\n"
         http.put("/v1/kv/{w2}k", content=b"v")
@@ -139,8 +157,22 @@ def test_a_watch_outlives_the_leader_and_its_own_node(directory, keep):
         cluster.start()
         # Start from a cursor, so that it does not matter when the command connects.
         begin = Watcher(cluster.nodes[3], prefix="{f}").cursor
-        command = [BINARY, "kv", "watch", "--prefix", "{f}", "--json", "--count", "300",
-                   "--after", begin, "--node", nodes_of(cluster), "--timeout", "60"]
+        command = [
+            BINARY,
+            "kv",
+            "watch",
+            "--prefix",
+            "{f}",
+            "--json",
+            "--count",
+            "300",
+            "--after",
+            begin,
+            "--node",
+            nodes_of(cluster),
+            "--timeout",
+            "60",
+        ]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as watch:
             lines = []
             reader = threading.Thread(target=lambda: lines.extend(watch.stdout), daemon=True)
@@ -148,7 +180,7 @@ def test_a_watch_outlives_the_leader_and_its_own_node(directory, keep):
             for number in range(300):
                 if number == 100:
                     cluster.wait(lambda: "" if lines else "it watches nothing")
-                    cluster.nodes[1].kill()   # the node that the command connected to
+                    cluster.nodes[1].kill()  # the node that the command connected to
                 if number == 200:
                     cluster.nodes[1].start()
                     cluster.wait_healthy()
@@ -170,11 +202,16 @@ def leading_group(cluster):
 
 # ---- the other verbs ----------------------------------------------------------------------------
 
+
 def test_a_transaction_runs_either_its_then_or_its_else_branch(http):
-    body = {"compare": [{"key": "{t}seat", "exists": False}],
-            "then": [{"op": "put", "key": "{t}seat", "value": "12A"},
-                     {"op": "increment", "key": "{t}sold"}],
-            "else": [{"op": "get", "key": "{t}seat"}]}
+    body = {
+        "compare": [{"key": "{t}seat", "exists": False}],
+        "then": [
+            {"op": "put", "key": "{t}seat", "value": "12A"},
+            {"op": "increment", "key": "{t}sold"},
+        ],
+        "else": [{"op": "get", "key": "{t}seat"}],
+    }
     first, second = (http.post("/v1/kv:txn", json=body).json() for _ in range(2))
     assert (first["held"], first["answers"][1]["value"]) == (True, 1)
     assert (second["held"], second["answers"][0]["value"]) == (False, "12A")
@@ -186,10 +223,13 @@ def test_a_transaction_runs_either_its_then_or_its_else_branch(http):
 def test_single_key_conditions_are_refused_on_multi_key_requests(http):
     tag = {"If-Match": '"999"'}
     one = {"items": [{"key": "{t9}a", "value": "1"}]}
-    for verb, body in [("put_many", one), ("delete_many", {"keys": [{"key": "{t9}a"}]}),
-                       ("touch_many", {"keys": [{"key": "{t9}a"}], "ttl": "1h"}),
-                       ("delete_range", {"prefix": "{t9}"}),
-                       ("txn", {"then": [{"op": "put", "key": "{t9}a", "value": "1"}]})]:
+    for verb, body in [
+        ("put_many", one),
+        ("delete_many", {"keys": [{"key": "{t9}a"}]}),
+        ("touch_many", {"keys": [{"key": "{t9}a"}], "ttl": "1h"}),
+        ("delete_range", {"prefix": "{t9}"}),
+        ("txn", {"then": [{"op": "put", "key": "{t9}a", "value": "1"}]}),
+    ]:
         assert http.post(f"/v1/kv:{verb}", json=body, headers=tag).status_code == 400, verb
     assert http.get("/v1/kv/{t9}a").status_code == 404
 
@@ -200,11 +240,15 @@ def test_racing_clients_never_exceed_a_rate_limit(shared):
     def take(node):
         with httpx.Client(base_url=f"http://127.0.0.1:{node.http}", timeout=30) as client:
             for _ in range(20):
-                answer = client.post("/v1/kv:rate_limit", json={
-                    "name": "race", "burst": 25, "tokens": 1, "period": "1d"})
+                answer = client.post(
+                    "/v1/kv:rate_limit",
+                    json={"name": "race", "burst": 25, "tokens": 1, "period": "1d"},
+                )
                 allowed.append(answer.json()["allowed"])
-    threads = [threading.Thread(target=take, args=(node,))
-               for node in list(shared.nodes.values()) * 3]
+
+    threads = [
+        threading.Thread(target=take, args=(node,)) for node in list(shared.nodes.values()) * 3
+    ]
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -218,6 +262,7 @@ def test_only_one_of_many_concurrent_compare_and_swaps_succeeds(shared):
     def swap(number):
         done = run(shared, "kv", "cas", "owner", str(number), "--if-absent")
         won.append(done.returncode)
+
     threads = [threading.Thread(target=swap, args=(n,)) for n in range(6)]
     for thread in threads:
         thread.start()
@@ -249,7 +294,8 @@ def test_the_command_line_supports_every_key_operation(kv):
     left = [json.loads(kv("ttl", key, "--json").stdout)["ttl_ms"] for key in ["cl/b", "cl/c"]]
     assert 0 < left[0] <= 3_600_000 < left[1]
     assert kv("scan", "--prefix", "cl/", "--keys-only", "--reverse").stdout == (
-        b"cl/n\ncl/c\ncl/b\ncl/a\n")
+        b"cl/n\ncl/c\ncl/b\ncl/a\n"
+    )
     assert kv("scan", "--start", "cl/b", "--end", "cl/n", "--keys-only").stdout == b"cl/b\ncl/c\n"
     assert json.loads(kv("stats", "--json").stdout)["keys"] >= 4
     assert kv("delete-range", "--prefix", "cl/").stdout == b"4 deleted\n"
@@ -258,8 +304,14 @@ def test_the_command_line_supports_every_key_operation(kv):
 
 def test_the_command_line_reports_outcomes_by_exit_code(kv, tmp_path):
     book = tmp_path / "book.json"
-    book.write_text(json.dumps({"compare": [{"key": "{cx}", "exists": False}],
-                                "then": [{"op": "put", "key": "{cx}", "value": "1"}]}))
+    book.write_text(
+        json.dumps(
+            {
+                "compare": [{"key": "{cx}", "exists": False}],
+                "then": [{"op": "put", "key": "{cx}", "value": "1"}],
+            }
+        )
+    )
     assert kv("txn", "-f", str(book)).returncode == 0
     assert kv("txn", "-f", str(book)).returncode == 1, "the compares did not hold"
     assert kv("txn", "-", stdin=b"{}").returncode == 1, "a refusal of the cluster"
@@ -278,15 +330,29 @@ def test_delete_range_removes_all_keys_of_a_large_range(kv, http):
 
 def test_the_openapi_document_lists_every_kv_route(http):
     paths = http.get("/openapi.json").json()["paths"]
-    for verb in ["txn", "watch", "scan", "put_many", "get_many", "delete_many", "touch_many",
-                 "delete_range", "rate_limit", "stats", "find", "indexes", "create_index",
-                 "drop_index"]:
+    for verb in [
+        "txn",
+        "watch",
+        "scan",
+        "put_many",
+        "get_many",
+        "delete_many",
+        "touch_many",
+        "delete_range",
+        "rate_limit",
+        "stats",
+        "find",
+        "indexes",
+        "create_index",
+        "drop_index",
+    ]:
         assert f"/v1/kv:{verb}" in paths
     for verb in ["touch", "increment", "append", "set_range"]:
         assert f"/v1/kv/{{key}}/{verb}" in paths
 
 
 # ---- keyspaces ----------------------------------------------------------------------------------
+
 
 def test_a_keyspace_can_be_created_used_and_dropped(shared, http):
     made = run(shared, "keyspace", "create", "orders", "--keys-max", "50", "--json")
@@ -300,8 +366,10 @@ def test_a_keyspace_can_be_created_used_and_dropped(shared, http):
     assert http.get("/v1/kv/o7").status_code == 404
     watcher.until(lambda: len(watcher.changes) == 50)
     assert [e["key"] for e in watcher.changes] == [f"o{n}" for n in range(50)], "one order"
-    texts = [httpx.get(f"http://127.0.0.1:{node.http}/metrics", timeout=30).text
-             for node in shared.nodes.values()]
+    texts = [
+        httpx.get(f"http://127.0.0.1:{node.http}/metrics", timeout=30).text
+        for node in shared.nodes.values()
+    ]
     sizes = re.findall(r'^quorate_kv_keys{keyspace="orders"} (\d+)$', "\n".join(texts), re.M)
     assert sum(map(int, sizes)) == 50, sizes
     assert run(shared, "keyspace", "configure", "orders", "--keys-max", "none").returncode == 0
@@ -310,8 +378,9 @@ def test_a_keyspace_can_be_created_used_and_dropped(shared, http):
     assert [line.split()[0] for line in listed.splitlines()] == ["NAME", "default", "orders"]
     assert run(shared, "keyspace", "delete", "orders").returncode == 0
     for node in shared.nodes.values():
-        gone = httpx.put(f"http://127.0.0.1:{node.http}/v1/kv/o7?keyspace=orders", content=b"1",
-                         timeout=30)
+        gone = httpx.put(
+            f"http://127.0.0.1:{node.http}/v1/kv/o7?keyspace=orders", content=b"1", timeout=30
+        )
         assert gone.status_code == 404
     assert run(shared, "keyspace", "info", "orders").returncode == 1
 
@@ -331,40 +400,58 @@ def test_dropping_removes_every_key_on_every_replica(shared, http):
     assert error["details"] == {"compacted": True}, "the new one of that name is another"
     assert http.get("/v1/kv:stats?keyspace=big").json()["keys"] == 0
     assert http.delete("/v1/keyspaces/big").status_code == 200
-    shared.wait_healthy()   # also compares the digests of all replicas
+    shared.wait_healthy()  # also compares the digests of all replicas
 
 
 # ---- completion ---------------------------------------------------------------------------------
 
 COMPLETIONS = [
-    (["k"], "kv keyspace"), (["kv", "delete-r"], "delete-range"), (["kv", "wat"], "watch"),
-    (["kv", "scan", "--re"], "--reverse"), (["cluster", "del"], "delete-node"),
-    (["config", "c"], "check"), (["certs", ""], "node client list"), (["audit", ""], "verify"),
-    (["server", "--resp-li"], "--resp-listen"), (["config", "check", "--http-l"], "--http-listen"),
-    (["dev", "--p"], "--port-offset"), (["top", "--c"], "--count"),
-    (["restore", "--shift"], "--shift-ttls"), (["restore", "a.qb", "--a"], "--at"),
-    (["bench", "e"], "embedded"), (["test", "vi"], "vitest"),
-    (["completion", ""], "bash zsh"), (["help", "ke"], "keyspace"),
-    (["help", "kv", "wat"], "watch"), (["kv", "get", "k"], "")]
+    (["k"], "kv keyspace"),
+    (["kv", "delete-r"], "delete-range"),
+    (["kv", "wat"], "watch"),
+    (["kv", "scan", "--re"], "--reverse"),
+    (["cluster", "del"], "delete-node"),
+    (["config", "c"], "check"),
+    (["certs", ""], "node client list"),
+    (["audit", ""], "verify"),
+    (["server", "--resp-li"], "--resp-listen"),
+    (["config", "check", "--http-l"], "--http-listen"),
+    (["dev", "--p"], "--port-offset"),
+    (["top", "--c"], "--count"),
+    (["restore", "--shift"], "--shift-ttls"),
+    (["restore", "a.qb", "--a"], "--at"),
+    (["bench", "e"], "embedded"),
+    (["test", "vi"], "vitest"),
+    (["completion", ""], "bash zsh"),
+    (["help", "ke"], "keyspace"),
+    (["help", "kv", "wat"], "watch"),
+    (["kv", "get", "k"], ""),
+]
 
 
 @pytest.mark.parametrize("words,expected", COMPLETIONS)
 def test_bash_completion_works(words, expected):
-    script = ('source <("$0" completion bash); COMP_WORDS=(quorate "$@"); COMP_CWORD=$#; '
-              '_quorate; echo "${COMPREPLY[@]}"')
-    done = subprocess.run(["bash", "-c", script, BINARY, *words], capture_output=True, text=True,
-                          check=True)
+    script = (
+        'source <("$0" completion bash); COMP_WORDS=(quorate "$@"); COMP_CWORD=$#; '
+        '_quorate; echo "${COMPREPLY[@]}"'
+    )
+    done = subprocess.run(
+        ["bash", "-c", script, BINARY, *words], capture_output=True, text=True, check=True
+    )
     assert done.stdout.strip() == expected
 
 
 @pytest.mark.parametrize("words,expected", COMPLETIONS)
 def test_zsh_completion_works(words, expected):
     """Stubs replace zsh's completion functions, and print the candidates."""
-    script = ('compdef() { :; }; _files() { :; }; _describe() { print -l -- ${(P)2%%:*}; }; '
-              'source <("$0" completion zsh); words=(quorate "$@"); CURRENT=$#words; '
-              'PREFIX=$words[-1]; _quorate')
-    done = subprocess.run(["zsh", "-f", "-c", script, BINARY, *words], capture_output=True,
-                          text=True, check=True)
+    script = (
+        "compdef() { :; }; _files() { :; }; _describe() { print -l -- ${(P)2%%:*}; }; "
+        'source <("$0" completion zsh); words=(quorate "$@"); CURRENT=$#words; '
+        "PREFIX=$words[-1]; _quorate"
+    )
+    done = subprocess.run(
+        ["zsh", "-f", "-c", script, BINARY, *words], capture_output=True, text=True, check=True
+    )
     assert done.stderr == ""
     offered = [name for name in done.stdout.split() if name.startswith(words[-1])]
     assert offered == expected.split()
@@ -372,6 +459,7 @@ def test_zsh_completion_works(words, expected):
 
 def test_polling_the_metrics_does_not_count_as_a_read(steady):
     """Polls a node, as `quorate top` does every second."""
+
     def reads(client):
         lines = client.get("/metrics").text.splitlines()
         return [line for line in lines if line.startswith("quorate_node_reads_local_total")]
@@ -390,25 +478,44 @@ def test_a_batch_with_a_reused_idempotency_key_writes_nothing(http):
     first, second, third = list(by_group.values())[:3]
 
     def put_many(value, *keys):
-        return http.post("/v1/kv:put_many", headers={"Idempotency-Key": "reused"},
-                         json={"items": [{"key": key, "value": value} for key in keys]})
+        return http.post(
+            "/v1/kv:put_many",
+            headers={"Idempotency-Key": "reused"},
+            json={"items": [{"key": key, "value": value} for key in keys]},
+        )
+
     assert put_many("1", first, second).json() == {"count": 2}
     assert put_many("2", second, third).status_code == 400
     assert [http.get(f"/v1/kv/{key}").status_code for key in (second, third)] == [200, 404]
     assert put_many("1", first, second).json() == {"count": 2}
 
 
-@pytest.mark.parametrize("line", [
-    '{"key":"a","value":"1","value":"2"}', '{"key":"a","value":7}', '{"key":"","value":"1"}',
-    '{"key":"a","value_base64":"?"}', '{"key":"a","value":"1","ttl":"soon"}'])
+@pytest.mark.parametrize(
+    "line",
+    [
+        '{"key":"a","value":"1","value":"2"}',
+        '{"key":"a","value":7}',
+        '{"key":"","value":"1"}',
+        '{"key":"a","value_base64":"?"}',
+        '{"key":"a","value":"1","ttl":"soon"}',
+    ],
+)
 def test_an_import_names_the_line_that_is_wrong(kv, line):
     done = kv("import", stdin=('{"key":"unwritten","value":"1"}\n' + line).encode())
     assert done.returncode == 2 and b"line 2: " in done.stderr, done
     assert kv("get", "unwritten").returncode == 1
 
 
-@pytest.mark.parametrize("words", [("get", "a", "--bogus"), ("gte", "a"), ("get",),
-                                   ("scan", "--prefix", ""), ("watch", "--after", "")])
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("get", "a", "--bogus"),
+        ("gte", "a"),
+        ("get",),
+        ("scan", "--prefix", ""),
+        ("watch", "--after", ""),
+    ],
+)
 def test_a_wrong_command_line_is_reported_as_json(kv, words):
     done = kv(*words, "--json", within=10)
     assert done.returncode == 2 and json.loads(done.stdout)["error"]["code"] == "invalid_argument"

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Secondary indexes: creation, backfill during writes, queries on every node, and failover."""
+
 import json
 import subprocess
 import threading
@@ -29,16 +30,20 @@ def http(shared):
 
 def run(cluster, *words, within=60):
     nodes = ",".join(f"127.0.0.1:{node.http}" for node in cluster.nodes.values())
-    return subprocess.run([BINARY, *words, "--node", nodes], capture_output=True, timeout=within,
-                          check=False)
+    return subprocess.run(
+        [BINARY, *words, "--node", nodes], capture_output=True, timeout=within, check=False
+    )
 
 
 def put(http, keyspace, ages):
-    items = [{"key": key, "value": json.dumps({"user": {"age": age}, "fill": "x" * 2000})}
-             for key, age in ages.items()]
+    items = [
+        {"key": key, "value": json.dumps({"user": {"age": age}, "fill": "x" * 2000})}
+        for key, age in ages.items()
+    ]
     for begin in range(0, len(items), 500):
-        answer = http.post(f"/v1/kv:put_many?keyspace={keyspace}",
-                           json={"items": items[begin:begin + 500]})
+        answer = http.post(
+            f"/v1/kv:put_many?keyspace={keyspace}", json={"items": items[begin : begin + 500]}
+        )
         assert answer.status_code == 200, answer.text
 
 
@@ -46,8 +51,10 @@ def keys_of(client, keyspace, **query):
     """Returns the keys of all pages of a query."""
     keys = []
     while True:
-        answer = client.post(f"/v1/kv:find?keyspace={keyspace}",
-                             json={"index": "ages", "keys_only": True, "limit": 100, **query})
+        answer = client.post(
+            f"/v1/kv:find?keyspace={keyspace}",
+            json={"index": "ages", "keys_only": True, "limit": 100, **query},
+        )
         assert answer.status_code == 200, answer.text
         page = answer.json()
         keys += [item["key"] for item in page["items"]]
@@ -80,8 +87,10 @@ def test_an_index_built_during_writes_gives_correct_results_on_every_node(shared
             while not stop.is_set():
                 key, age = f"q{number:05}", number % 90
                 value = json.dumps({"user": {"age": age}})
-                assert client.put(f"/v1/kv/{key}?keyspace=people",
-                                  content=value.encode()).status_code == 200
+                assert (
+                    client.put(f"/v1/kv/{key}?keyspace=people", content=value.encode()).status_code
+                    == 200
+                )
                 late[key] = age
                 number += 1
 
@@ -111,15 +120,21 @@ def test_an_index_built_during_writes_gives_correct_results_on_every_node(shared
 
 def test_a_unique_index_holds_over_a_failover_and_a_restart(shared, http):
     assert http.post("/v1/keyspaces", json={"name": "users"}).status_code == 200
-    assert http.post("/v1/kv:create_index?keyspace=users",
-                     json={"index": "mails", "field": "mail", "unique": True}).status_code == 200
+    assert (
+        http.post(
+            "/v1/kv:create_index?keyspace=users",
+            json={"index": "mails", "field": "mail", "unique": True},
+        ).status_code
+        == 200
+    )
     won = []
 
     def race(number):
         node = shared.nodes[number % 3 + 1]
         value = json.dumps({"mail": "ada@example.org"})
-        answer = httpx.put(f"{url_of(node)}/v1/kv/u{number}?keyspace=users",
-                           content=value.encode(), timeout=30)
+        answer = httpx.put(
+            f"{url_of(node)}/v1/kv/u{number}?keyspace=users", content=value.encode(), timeout=30
+        )
         assert answer.status_code in (200, 409), answer.text
         if answer.status_code == 200:
             won.append(f"u{number}")
@@ -135,19 +150,30 @@ def test_a_unique_index_holds_over_a_failover_and_a_restart(shared, http):
     victim.start()
     shared.wait_healthy()
     for node in shared.nodes.values():
-        found = httpx.post(f"{url_of(node)}/v1/kv:find?keyspace=users", timeout=30,
-                           json={"index": "mails", "equals": "ada@example.org"}).json()
+        found = httpx.post(
+            f"{url_of(node)}/v1/kv:find?keyspace=users",
+            timeout=30,
+            json={"index": "mails", "equals": "ada@example.org"},
+        ).json()
         assert [item["key"] for item in found["items"]] == won
-    again = httpx.put(f"{url_of(victim)}/v1/kv/other?keyspace=users", timeout=30,
-                      content=json.dumps({"mail": "ada@example.org"}).encode())
+    again = httpx.put(
+        f"{url_of(victim)}/v1/kv/other?keyspace=users",
+        timeout=30,
+        content=json.dumps({"mail": "ada@example.org"}).encode(),
+    )
     assert (again.status_code, again.json()["error"]["code"]) == (409, "already_exists")
 
 
 def test_building_a_unique_index_fails_on_duplicate_values(shared, http):
     assert http.post("/v1/keyspaces", json={"name": "twice"}).status_code == 200
     put(http, "twice", {"a": 1, "b": 1})
-    assert http.post("/v1/kv:create_index?keyspace=twice",
-                     json={"index": "ages", "field": "user.age", "unique": True}).status_code == 200
+    assert (
+        http.post(
+            "/v1/kv:create_index?keyspace=twice",
+            json={"index": "ages", "field": "user.age", "unique": True},
+        ).status_code
+        == 200
+    )
     end = time.monotonic() + 30
     while True:
         said = http.get("/v1/kv:indexes?keyspace=twice").json()["indexes"][0]
@@ -162,17 +188,34 @@ def test_building_a_unique_index_fails_on_duplicate_values(shared, http):
 
 
 def test_an_index_query_compares_numbers_at_full_precision(shared, http):
-    numbers = [str(10**20), str(10**20 + 1), str(-2**63 - 1), "0.1", "0.10000000000000000001",
-               "0.9868011474609375", "1.2345678901234567e-300"]
+    numbers = [
+        str(10**20),
+        str(10**20 + 1),
+        str(-(2**63) - 1),
+        "0.1",
+        "0.10000000000000000001",
+        "0.9868011474609375",
+        "1.2345678901234567e-300",
+    ]
     assert http.post("/v1/keyspaces", json={"name": "exact"}).is_success
-    assert http.post("/v1/kv:create_index?keyspace=exact",
-                     json={"index": "n", "field": "n"}).is_success
+    assert http.post(
+        "/v1/kv:create_index?keyspace=exact", json={"index": "n", "field": "n"}
+    ).is_success
     for number in numbers:
         assert http.put(f"/v1/kv/k{number}?keyspace=exact", content=f'{{"n":{number}}}').is_success
     for number in numbers:
-        found = http.post("/v1/kv:find?keyspace=exact",
-                          content=f'{{"index":"n","equals":{number}}}')
+        found = http.post(
+            "/v1/kv:find?keyspace=exact", content=f'{{"index":"n","equals":{number}}}'
+        )
         assert [item["key"] for item in found.json()["items"]] == [f"k{number}"]
-        done = run(shared, "kv", "find", "n", f"--from={number}", f"--to={number}",
-                   "--keyspace=exact", "--keys-only")
+        done = run(
+            shared,
+            "kv",
+            "find",
+            "n",
+            f"--from={number}",
+            f"--to={number}",
+            "--keyspace=exact",
+            "--keys-only",
+        )
         assert done.stdout.decode().split() == [f"k{number}"], done.stderr

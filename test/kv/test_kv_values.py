@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compression of stored values and of HTTP bodies, and immediate rejection at a quota."""
+
 import gzip
 import json
 import socket
@@ -25,8 +26,13 @@ def http(shared):
 
 def run(cluster, *words, stdin=None, within=60):
     nodes = ",".join(f"127.0.0.1:{node.http}" for node in cluster.nodes.values())
-    return subprocess.run([BINARY, *words, "--node", nodes], input=stdin, capture_output=True,
-                          timeout=within, check=False)
+    return subprocess.run(
+        [BINARY, *words, "--node", nodes],
+        input=stdin,
+        capture_output=True,
+        timeout=within,
+        check=False,
+    )
 
 
 def document(number, fields=200):
@@ -38,7 +44,7 @@ def saved_by_metrics(cluster):
     name, total = 'quorate_kv_saved_bytes{keyspace="default"} ', 0
     for node in cluster.nodes.values():
         text = httpx.get(f"http://127.0.0.1:{node.http}/metrics", timeout=30).text
-        total += sum(int(line[len(name):]) for line in text.splitlines() if line.startswith(name))
+        total += sum(int(line[len(name) :]) for line in text.splitlines() if line.startswith(name))
     return total
 
 
@@ -81,8 +87,12 @@ def test_http_requests_and_responses_can_be_gzip_compressed(http):
     bomb = gzip.compress(bytes(64 * 1024 * 1024))
     refused = http.put("/v1/kv/bomb", content=bomb, headers={"Content-Encoding": "gzip"})
     assert refused.status_code == 413
-    assert http.put("/v1/kv/bomb", content=b"no gzip",
-                    headers={"Content-Encoding": "gzip"}).status_code == 415
+    assert (
+        http.put(
+            "/v1/kv/bomb", content=b"no gzip", headers={"Content-Encoding": "gzip"}
+        ).status_code
+        == 415
+    )
 
 
 def test_an_exceeded_quota_is_reported_at_once_without_retries(shared, http, timed):
@@ -91,8 +101,18 @@ def test_an_exceeded_quota_is_reported_at_once_without_retries(shared, http, tim
     refused = http.put("/v1/kv/b?keyspace=full", content=b"1")
     assert (refused.status_code, refused.json()["error"]["retry"]) == (507, "no")
     # If the command retried until --timeout, run() would time out first.
-    said = run(shared, "kv", "put", "b", "1", "--keyspace", "full", "--timeout", "600",
-               within=10 if timed else 60)
+    said = run(
+        shared,
+        "kv",
+        "put",
+        "b",
+        "1",
+        "--keyspace",
+        "full",
+        "--timeout",
+        "600",
+        within=10 if timed else 60,
+    )
     assert said.returncode == 1 and b"quota_exceeded" in said.stderr, said
 
 

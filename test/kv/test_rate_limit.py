@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Many clients race for the tokens of one rate limit while leaders are killed."""
+
 import threading
 import time
 import uuid
@@ -63,7 +64,7 @@ class Racer(threading.Thread):
                     self.allowed += 1
                 else:
                     self.refused += 1
-        except Exception as error:   # reported later by the test's own thread
+        except Exception as error:  # reported later by the test's own thread
             self.error = repr(error)
         finally:
             client.close()
@@ -75,7 +76,7 @@ class Racer(threading.Thread):
     def _ask(self, client, key):
         try:
             answer = take(client, *self.limit, key)
-        except (Lost, NotSent):
+        except Lost, NotSent:
             return None
         if answer.ok:
             return answer.json()
@@ -83,10 +84,14 @@ class Racer(threading.Thread):
         return None
 
 
-@pytest.mark.parametrize("kills, burst", [
-    pytest.param(1, 2_500, id="one_leader_killed"),
-    pytest.param(0, 3_000, id="calm", marks=pytest.mark.soak),
-    pytest.param(3, 12_000, id="leaders_killed", marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "kills, burst",
+    [
+        pytest.param(1, 2_500, id="one_leader_killed"),
+        pytest.param(0, 3_000, id="calm", marks=pytest.mark.soak),
+        pytest.param(3, 12_000, id="leaders_killed", marks=pytest.mark.soak),
+    ],
+)
 def test_64_racing_clients_get_exactly_the_tokens_in_the_bucket(cluster, kills, burst):
     limit = ("limit-" + uuid.uuid4().hex[:6], burst)
     first = take(cluster.nodes[1].client(30), *limit, uuid.uuid4().hex)
@@ -100,8 +105,9 @@ def test_64_racing_clients_get_exactly_the_tokens_in_the_bucket(cluster, kills, 
         for _ in range(kills):
             race.allow(AROUND_A_KILL)
             taken = sum(r.allowed for r in racers)
-            cluster.wait(lambda: "" if sum(r.allowed for r in racers) > taken + 100
-                         else "no progress")
+            cluster.wait(
+                lambda: "" if sum(r.allowed for r in racers) > taken + 100 else "no progress"
+            )
             victim = cluster.leader(group)
             victim.kill()
             time.sleep(0.5)

@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Sends every kind of write over every interface, and checks that everything that depends on keys
 sees it: notifications, client tracking, watches, indexes, quotas and the coherent cache."""
+
 import contextlib
 import json
 import subprocess
 import uuid
-from typing import NamedTuple, Optional
+from typing import NamedTuple
 
 import httpx
 import pytest
@@ -20,61 +21,153 @@ END_CHANNEL = "end-of-messages"
 
 class Write(NamedTuple):
     """One kind of write, as each interface spells it. KEY is a placeholder for the key."""
-    before: Optional[str]
-    after: Optional[str]
+
+    before: str | None
+    after: str | None
     event: str  # the expected keyspace notification
-    change: Optional[str]  # the expected watch event
-    redis: Optional[list] = None
-    kv: Optional[list] = None
-    http: Optional[tuple] = None  # method, path after /v1/kv, body
-    operation: Optional[dict] = None  # in a transaction over HTTP
-    cli: Optional[list] = None
-    python: Optional[tuple] = None  # method, arguments
+    change: str | None  # the expected watch event
+    redis: list | None = None
+    kv: list | None = None
+    http: tuple | None = None  # method, path after /v1/kv, body
+    operation: dict | None = None  # in a transaction over HTTP
+    cli: list | None = None
+    python: tuple | None = None  # method, arguments
 
 
 # A TTL of one millisecond makes the effect of a touch visible: the key disappears.
 WRITES = {
     "put": Write(
-        OLD, NEW, "set", "put", ["SET", "KEY", NEW], ["KV.PUT", "KEY", NEW], ("PUT", "/KEY", NEW),
-        {"op": "put", "value": NEW}, ["put", "KEY", NEW], ("put", "KEY", NEW)),
+        OLD,
+        NEW,
+        "set",
+        "put",
+        ["SET", "KEY", NEW],
+        ["KV.PUT", "KEY", NEW],
+        ("PUT", "/KEY", NEW),
+        {"op": "put", "value": NEW},
+        ["put", "KEY", NEW],
+        ("put", "KEY", NEW),
+    ),
     "put_many": Write(
-        OLD, NEW, "set", "put", ["MSET", "KEY", NEW], ["KV.MPUT", 1, "KEY", NEW],
-        ("POST", ":put_many", {"items": [{"key": "KEY", "value": NEW}]}), None,
-        ["put-many", f"KEY={NEW}"], ("put_many", {"KEY": NEW})),
+        OLD,
+        NEW,
+        "set",
+        "put",
+        ["MSET", "KEY", NEW],
+        ["KV.MPUT", 1, "KEY", NEW],
+        ("POST", ":put_many", {"items": [{"key": "KEY", "value": NEW}]}),
+        None,
+        ["put-many", f"KEY={NEW}"],
+        ("put_many", {"KEY": NEW}),
+    ),
     "increment": Write(
-        "9", "10", "incrby", "put", ["INCR", "KEY"], ["KV.INCR", "KEY", 1],
-        ("POST", "/KEY/increment", None), {"op": "increment"}, ["incr", "KEY"],
-        ("increment", "KEY")),
+        "9",
+        "10",
+        "incrby",
+        "put",
+        ["INCR", "KEY"],
+        ["KV.INCR", "KEY", 1],
+        ("POST", "/KEY/increment", None),
+        {"op": "increment"},
+        ["incr", "KEY"],
+        ("increment", "KEY"),
+    ),
     "append": Write(
-        " ", " " + NEW, "append", "put", ["APPEND", "KEY", NEW], None,
-        ("POST", "/KEY/append", NEW), {"op": "append", "value": NEW}, ["append", "KEY", NEW],
-        ("append", "KEY", NEW)),
+        " ",
+        " " + NEW,
+        "append",
+        "put",
+        ["APPEND", "KEY", NEW],
+        None,
+        ("POST", "/KEY/append", NEW),
+        {"op": "append", "value": NEW},
+        ["append", "KEY", NEW],
+        ("append", "KEY", NEW),
+    ),
     "set_range": Write(
-        OLD, NEW, "setrange", "put", ["SETRANGE", "KEY", 0, NEW], None,
-        ("POST", "/KEY/set_range?offset=0", NEW), {"op": "set_range", "offset": 0, "value": NEW},
-        ["set-range", "KEY", "0", NEW], ("set_range", "KEY", 0, NEW)),
+        OLD,
+        NEW,
+        "setrange",
+        "put",
+        ["SETRANGE", "KEY", 0, NEW],
+        None,
+        ("POST", "/KEY/set_range?offset=0", NEW),
+        {"op": "set_range", "offset": 0, "value": NEW},
+        ["set-range", "KEY", "0", NEW],
+        ("set_range", "KEY", 0, NEW),
+    ),
     "touch": Write(
-        OLD, None, "expire", "expire", ["PEXPIRE", "KEY", 1], None,
-        ("POST", "/KEY/touch?ttl=1ms", None), {"op": "touch", "ttl": "1ms"},
-        ["touch", "KEY", "--ttl", "1ms"], ("expire", "KEY", 0.001)),
+        OLD,
+        None,
+        "expire",
+        "expire",
+        ["PEXPIRE", "KEY", 1],
+        None,
+        ("POST", "/KEY/touch?ttl=1ms", None),
+        {"op": "touch", "ttl": "1ms"},
+        ["touch", "KEY", "--ttl", "1ms"],
+        ("expire", "KEY", 0.001),
+    ),
     "touch_many": Write(
-        OLD, None, "expire", "expire", None, ["KV.MTOUCH", 1, "KEY"],
-        ("POST", ":touch_many", {"keys": ["KEY"], "ttl": "1ms"}), None,
-        ["touch-many", "KEY", "--ttl", "1ms"], ("touch_many", ["KEY"], 0.001)),
+        OLD,
+        None,
+        "expire",
+        "expire",
+        None,
+        ["KV.MTOUCH", 1, "KEY"],
+        ("POST", ":touch_many", {"keys": ["KEY"], "ttl": "1ms"}),
+        None,
+        ["touch-many", "KEY", "--ttl", "1ms"],
+        ("touch_many", ["KEY"], 0.001),
+    ),
     "persist": Write(
-        OLD, OLD, "persist", None, ["PERSIST", "KEY"], ["KV.MTOUCH", "PERSIST", "KEY"],
-        ("POST", "/KEY/touch?persist=true", None), {"op": "touch", "persist": True},
-        ["persist", "KEY"], ("persist", "KEY")),
+        OLD,
+        OLD,
+        "persist",
+        None,
+        ["PERSIST", "KEY"],
+        ["KV.MTOUCH", "PERSIST", "KEY"],
+        ("POST", "/KEY/touch?persist=true", None),
+        {"op": "touch", "persist": True},
+        ["persist", "KEY"],
+        ("persist", "KEY"),
+    ),
     "delete": Write(
-        OLD, None, "del", "delete", ["DEL", "KEY"], ["KV.DEL", "KEY"], ("DELETE", "/KEY", None),
-        {"op": "delete"}, ["delete", "KEY"], ("delete", "KEY")),
+        OLD,
+        None,
+        "del",
+        "delete",
+        ["DEL", "KEY"],
+        ["KV.DEL", "KEY"],
+        ("DELETE", "/KEY", None),
+        {"op": "delete"},
+        ["delete", "KEY"],
+        ("delete", "KEY"),
+    ),
     "delete_many": Write(
-        OLD, None, "del", "delete", ["DEL", "KEY", "none"], ["KV.MDEL", "KEY", "none"],
-        ("POST", ":delete_many", {"keys": ["KEY", "none"]}), None, ["delete", "KEY", "none"],
-        ("delete_many", ["KEY", "none"])),
+        OLD,
+        None,
+        "del",
+        "delete",
+        ["DEL", "KEY", "none"],
+        ["KV.MDEL", "KEY", "none"],
+        ("POST", ":delete_many", {"keys": ["KEY", "none"]}),
+        None,
+        ["delete", "KEY", "none"],
+        ("delete_many", ["KEY", "none"]),
+    ),
     "delete_range": Write(
-        OLD, None, "del", "delete", None, None, ("POST", ":delete_range", {"prefix": "KEY"}), None,
-        ["delete-range", "--prefix", "KEY"], ("delete_prefix", "KEY")),
+        OLD,
+        None,
+        "del",
+        "delete",
+        None,
+        None,
+        ("POST", ":delete_range", {"prefix": "KEY"}),
+        None,
+        ["delete-range", "--prefix", "KEY"],
+        ("delete_prefix", "KEY"),
+    ),
 }
 
 
@@ -93,8 +186,9 @@ class Space:
         self.link = self.connect()
 
     def connect(self):
-        link = redis.Connection(port=self.node.resp, socket_timeout=10, decode_responses=True,
-                                protocol=2)
+        link = redis.Connection(
+            port=self.node.resp, socket_timeout=10, decode_responses=True, protocol=2
+        )
         ask(link, "KV.USE", self.name)
         return link
 
@@ -116,17 +210,33 @@ class Space:
 
     def http(self, request):
         method, path, body = request
-        response = httpx.request(method, f"http://127.0.0.1:{self.node.http}/v1/kv{path}",
-                                 headers={"Quorate-Keyspace": self.name}, timeout=30,
-                                 content=json.dumps(body) if isinstance(body, dict) else body)
+        response = httpx.request(
+            method,
+            f"http://127.0.0.1:{self.node.http}/v1/kv{path}",
+            headers={"Quorate-Keyspace": self.name},
+            timeout=30,
+            content=json.dumps(body) if isinstance(body, dict) else body,
+        )
         if response.status_code != 200:
             raise Refused(response.text)
         return response.json()
 
     def cli(self, words):
-        done = subprocess.run([BINARY, "kv", *words, "--keyspace", self.name, "--node",
-                               ",".join(nodes_of(self.cluster))],
-                              capture_output=True, text=True, timeout=60, check=False)
+        done = subprocess.run(
+            [
+                BINARY,
+                "kv",
+                *words,
+                "--keyspace",
+                self.name,
+                "--node",
+                ",".join(nodes_of(self.cluster)),
+            ],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
         if done.returncode != 0:
             raise Refused(done.stderr)
 
@@ -161,15 +271,25 @@ def ask(link, *words):
 
 
 RESP_INTERFACES = ("plain", "multi", "lua", "kv_txn")
-PATHS = [*((field, interface) for field in ("redis", "kv") for interface in RESP_INTERFACES),
-         ("http", "http"), ("cli", "cli"), ("python", "python"),
-         *(("operation", interface) for interface in ("http_txn", "cli_txn", "python_txn"))]
+PATHS = [
+    *((field, interface) for field in ("redis", "kv") for interface in RESP_INTERFACES),
+    ("http", "http"),
+    ("cli", "cli"),
+    ("python", "python"),
+    *(("operation", interface) for interface in ("http_txn", "cli_txn", "python_txn")),
+]
 
 
 def cases(*kinds):
-    return pytest.mark.parametrize("write, field, interface", [
-        pytest.param(WRITES[kind], field, interface, id=f"{kind}-{field}-{interface}")
-        for kind in kinds for field, interface in PATHS if getattr(WRITES[kind], field)])
+    return pytest.mark.parametrize(
+        "write, field, interface",
+        [
+            pytest.param(WRITES[kind], field, interface, id=f"{kind}-{field}-{interface}")
+            for kind in kinds
+            for field, interface in PATHS
+            if getattr(WRITES[kind], field)
+        ],
+    )
 
 
 @pytest.fixture(scope="module")
@@ -222,13 +342,17 @@ def tracking(space):
 def messages_so_far(space, subscriber):
     """The subscriber must also have subscribed to END_CHANNEL."""
     space.plain(["PUBLISH", END_CHANNEL, ""])
-    return [message for _, _, message in iter(subscriber.read_response,
-                                              ["message", END_CHANNEL, ""])]
+    return [
+        message for _, _, message in iter(subscriber.read_response, ["message", END_CHANNEL, ""])
+    ]
 
 
 def indexed_number(space, key):
-    numbers = [number for number in (1, 2)
-               if key.encode() in (item.key for item in space.db.find("numbers", equals=number))]
+    numbers = [
+        number
+        for number in (1, 2)
+        if key.encode() in (item.key for item in space.db.find("numbers", equals=number))
+    ]
     return numbers[0] if numbers else None
 
 
@@ -238,12 +362,15 @@ def size_of(key, value):
 
 @cases(*WRITES)
 def test_every_kind_of_write_updates_caches_watches_indexes_and_stats(
-        space, key, write, field, interface):
+    space, key, write, field, interface
+):
     space.db.put(key, write.before, ttl=3600)
     bytes_before = space.db.stats()["bytes"]
     with contextlib.ExitStack() as stack:
-        caches = [stack.enter_context(quorate.Cache(space.name, [node], timeout=30))
-                  for node in nodes_of(space.cluster)]
+        caches = [
+            stack.enter_context(quorate.Cache(space.name, [node], timeout=30))
+            for node in nodes_of(space.cluster)
+        ]
         assert [cache.get(key) for cache in caches] == [write.before.encode()] * len(caches)
         subscriber, watcher = space.connect(), space.connect()
         stack.callback(subscriber.disconnect)
@@ -295,7 +422,8 @@ def test_a_move_that_a_unique_index_refuses_keeps_the_value(unique, key, interfa
 @pytest.mark.parametrize("command", ["GET", "KV.GET", "KV.MGET"])
 @pytest.mark.parametrize("interface", RESP_INTERFACES)
 def test_every_read_command_registers_its_key_for_client_tracking(
-        space, key, command, interface, monkeypatch):
+    space, key, command, interface, monkeypatch
+):
     space.db.put(key, OLD)
     with tracking(space) as (reader, invalidations):
         monkeypatch.setattr(space, "link", reader)
@@ -305,10 +433,14 @@ def test_every_read_command_registers_its_key_for_client_tracking(
 
 
 def test_a_failed_nx_write_does_not_abort_the_rest_of_its_transaction(space, key):
-    first, refused, last = space.multi(["KV.PUT", key, "1", "NX"], ["KV.PUT", key, "5", "NX"],
-                                       ["KV.INCR", key, 1])
+    first, refused, last = space.multi(
+        ["KV.PUT", key, "1", "NX"], ["KV.PUT", key, "5", "NX"], ["KV.INCR", key, 1]
+    )
     assert (first[:2], str(refused), last[:4]) == (
-        ["version", 1], "EXISTS the key exists", ["value", 2, "version", 2])
+        ["version", 1],
+        "EXISTS the key exists",
+        ["value", 2, "version", 2],
+    )
 
 
 def test_a_write_returns_the_keys_revision_when_notifications_are_enabled(space, key):

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Black-box tests of locks over HTTP, with Redis clients and from Python."""
+
 import contextlib
 import json
 import os
@@ -43,8 +44,13 @@ def post(node, path, body, timeout=30.0):
 
 def wait_for_waiter(cluster, lock):
     with contextlib.closing(Client(cluster.running()[0].http)) as client:
-        cluster.wait(lambda: "" if client.get(f"/v1/locks/{lock}").json()["waiters"]
-                     else f"no client waits for {lock}")
+        cluster.wait(
+            lambda: (
+                ""
+                if client.get(f"/v1/locks/{lock}").json()["waiters"]
+                else f"no client waits for {lock}"
+            )
+        )
 
 
 def in_threads(jobs):
@@ -62,12 +68,14 @@ KEY = "fenced/all/key"
 
 
 def refused_by_python(db, late, reason):
-    changes = (lambda: db.put(KEY, "x", fence=late),
-               lambda: db.put(KEY, "x", if_version=1, fence=late),
-               lambda: db.delete(KEY, fence=late),
-               lambda: db.increment(KEY, fence=late),
-               lambda: db.append(KEY, "x", fence=late),
-               lambda: db.txn(then=[{"op": "delete", "key": KEY}], fence=late))
+    changes = (
+        lambda: db.put(KEY, "x", fence=late),
+        lambda: db.put(KEY, "x", if_version=1, fence=late),
+        lambda: db.delete(KEY, fence=late),
+        lambda: db.increment(KEY, fence=late),
+        lambda: db.append(KEY, "x", fence=late),
+        lambda: db.txn(then=[{"op": "delete", "key": KEY}], fence=late),
+    )
     for change in changes:
         with pytest.raises(quorate.PreconditionFailed, match=reason):
             change()
@@ -81,15 +89,25 @@ def refused_by_redis(node, late, reason):
 
 
 def put_by_command(node, fence, *words):
-    command = [BINARY, "kv", *words, "--node", f"127.0.0.1:{node.http}", "--fence",
-               f"{fence[0]}={fence[1]}"]
+    command = [
+        BINARY,
+        "kv",
+        *words,
+        "--node",
+        f"127.0.0.1:{node.http}",
+        "--fence",
+        f"{fence[0]}={fence[1]}",
+    ]
     return subprocess.run(command, capture_output=True, text=True, timeout=60)
 
 
 def test_every_protocol_refuses_a_write_with_a_stale_fencing_token(shared):
     node = next(iter(shared.nodes.values()))
-    with session(shared) as first, session(shared) as second, \
-            quorate.Client(nodes_of(shared)) as db:
+    with (
+        session(shared) as first,
+        session(shared) as second,
+        quorate.Client(nodes_of(shared)) as db,
+    ):
         with first.acquire("fenced/all") as held:
             late = held.fence
             db.put(KEY, "first", fence=held)
@@ -107,9 +125,13 @@ def test_every_protocol_refuses_a_write_with_a_stale_fencing_token(shared):
             assert db.get(KEY).text == "x"
 
 
-@pytest.mark.parametrize("write, reset", [
-    (["SET", "reset/key", "x"], ["kv", "reset-fence"]),
-    (["QUEUE.PRODUCE", "reset/queue", "x"], ["queue", "reset-fence", "reset/queue"])])
+@pytest.mark.parametrize(
+    "write, reset",
+    [
+        (["SET", "reset/key", "x"], ["kv", "reset-fence"]),
+        (["QUEUE.PRODUCE", "reset/queue", "x"], ["queue", "reset-fence", "reset/queue"]),
+    ],
+)
 def test_an_administrator_resets_a_fence_that_a_wrong_token_has_blocked(shared, write, reset):
     node = shared.running()[0]
 
@@ -124,17 +146,23 @@ def test_an_administrator_resets_a_fence_that_a_wrong_token_has_blocked(shared, 
         assert passes(1 << 62, domain=0) and passes(1 << 62, domain=3)
         assert not passes(7, domain=3)
         for _ in range(2):
-            subprocess.run([BINARY, *reset, "reset", "--domain", "3", "--node",
-                            f"127.0.0.1:{node.http}"], timeout=60, check=True)
+            subprocess.run(
+                [BINARY, *reset, "reset", "--domain", "3", "--node", f"127.0.0.1:{node.http}"],
+                timeout=60,
+                check=True,
+            )
         assert passes(7, domain=3)
         assert not passes(6, domain=3) and not passes(7, domain=0)
 
 
 def test_the_top_command_counts_held_locks_and_waiters(shared):
     def told():
-        looked = subprocess.run([BINARY, "top", "--count", "1", "--json", "--node",
-                                 ",".join(nodes_of(shared))], capture_output=True, text=True,
-                                timeout=60)
+        looked = subprocess.run(
+            [BINARY, "top", "--count", "1", "--json", "--node", ",".join(nodes_of(shared))],
+            capture_output=True,
+            text=True,
+            timeout=60,
+        )
         return json.loads(looked.stdout)["locks"]
 
     with session(shared) as holder, session(shared) as waiter:
@@ -150,14 +178,18 @@ def test_the_top_command_counts_held_locks_and_waiters(shared):
 
 # ---- HTTP ---------------------------------------------------------------------------------------
 
+
 def test_a_waiter_at_any_node_is_granted_when_the_holder_releases(shared):
     first, second, third = shared.nodes.values()
     held = post(first, "/v1/locks/hand/acquire", {"owner": "a"})
     assert held.ok and held.json()["granted"]
     assert post(second, "/v1/locks/hand/acquire", {"owner": "b"}).status == 412
     answers = []
-    waiter = threading.Thread(target=lambda: answers.append(
-        post(third, "/v1/locks/hand/acquire", {"owner": "b", "wait": "20s"})))
+    waiter = threading.Thread(
+        target=lambda: answers.append(
+            post(third, "/v1/locks/hand/acquire", {"owner": "b", "wait": "20s"})
+        )
+    )
     waiter.start()
     shared.wait(lambda: "" if Client(first.http).get("/v1/locks/hand").json()["waiters"] else "-")
     assert not answers
@@ -174,8 +206,14 @@ def test_an_http_client_that_disconnects_leaves_the_wait_queue(shared):
     impatient = Client(second.http, 0.5)
     with pytest.raises(Exception):
         impatient.call("POST", "/v1/locks/hung/acquire", json.dumps({"owner": "b", "wait": "60s"}))
-    shared.wait(lambda: "" if Client(first.http).get("/v1/locks/hung").json()["waiter_count"] == 0
-                else "the wait goes on", within=50)  # well before its timeout
+    shared.wait(
+        lambda: (
+            ""
+            if Client(first.http).get("/v1/locks/hung").json()["waiter_count"] == 0
+            else "the wait goes on"
+        ),
+        within=50,
+    )  # well before its timeout
     post(first, "/v1/locks/hung/release", {"owner": "a"})
 
 
@@ -193,7 +231,8 @@ def test_an_acquire_repeated_at_another_node_replaces_the_waiting_request(shared
     calls[1].start()
     calls[0].join(SOON)
     assert answers[second].json()["error"]["message"] == (
-        "a newer request of the same owner has replaced this one")
+        "a newer request of the same owner has replaced this one"
+    )
     assert post(first, "/v1/locks/again/release", {"owner": "a"}).ok
     calls[1].join(SOON)
     assert answers[third].json()["granted"]
@@ -217,13 +256,27 @@ def test_a_release_that_is_refused_as_overloaded_is_sent_again(shared, monkeypat
 
 def test_a_watch_tells_who_holds_a_lock(shared):
     first, second, _ = shared.nodes.values()
-    process = subprocess.Popen([BINARY, "lock", "watch", "w/", "--json", "--count", "3", "--node",
-                                f"127.0.0.1:{first.http}"], stdout=subprocess.PIPE, text=True)
+    process = subprocess.Popen(
+        [
+            BINARY,
+            "lock",
+            "watch",
+            "w/",
+            "--json",
+            "--count",
+            "3",
+            "--node",
+            f"127.0.0.1:{first.http}",
+        ],
+        stdout=subprocess.PIPE,
+        text=True,
+    )
     try:
         assert post(second, "/v1/locks/w/x/acquire", {"owner": "me", "lease": "5m"}).ok
         assert json.loads(process.stdout.readline())["owner"] == "me"
-        waiting = threading.Thread(target=lambda: post(
-            second, "/v1/locks/w/x/acquire", {"owner": "you", "wait": "20s"}))
+        waiting = threading.Thread(
+            target=lambda: post(second, "/v1/locks/w/x/acquire", {"owner": "you", "wait": "20s"})
+        )
         waiting.start()
         assert json.loads(process.stdout.readline())["waiters"] == 1
         assert post(second, "/v1/locks/w/x/release", {"owner": "me"}).ok
@@ -264,6 +317,7 @@ def test_deadlocks_made_on_purpose_are_all_found_and_no_others(shared):
 
 # ---- Redis clients ------------------------------------------------------------------------------
 
+
 def test_locks_work_over_the_redis_protocol(shared):
     node, other, _ = shared.nodes.values()
     a = redis.Redis(port=node.resp, decode_responses=True, socket_timeout=30)
@@ -279,8 +333,11 @@ def test_locks_work_over_the_redis_protocol(shared):
     new = redis.Redis(port=node.resp, decode_responses=True, socket_timeout=30, protocol=3)
     assert new.execute_command("LOCK.INFO", "resp")["holders"][0]["owner"] == "a"
     tokens = []
-    waiter = threading.Thread(target=lambda: tokens.append(
-        b.execute_command("LOCK.ACQUIRE", "resp", "SHARED", "b", "WAIT", 20_000)))
+    waiter = threading.Thread(
+        target=lambda: tokens.append(
+            b.execute_command("LOCK.ACQUIRE", "resp", "SHARED", "b", "WAIT", 20_000)
+        )
+    )
     waiter.start()
     wait_for_waiter(shared, "resp")
     assert a.execute_command("LOCK.RELEASE", "resp", "a", "TOKEN", token) == 0
@@ -299,8 +356,14 @@ def test_a_redis_client_that_disconnects_leaves_the_wait_queue(shared):
     with pytest.raises(redis.exceptions.TimeoutError):
         impatient.execute_command("LOCK.ACQUIRE", "left", "EXCLUSIVE", "b", "WAIT", 60_000)
     impatient.close()
-    shared.wait(lambda: "" if Client(node.http).get("/v1/locks/left").json()["waiter_count"] == 0
-                else "the wait goes on", within=50)  # well before its timeout
+    shared.wait(
+        lambda: (
+            ""
+            if Client(node.http).get("/v1/locks/left").json()["waiter_count"] == 0
+            else "the wait goes on"
+        ),
+        within=50,
+    )  # well before its timeout
     a.execute_command("LOCK.CLOSE", "a")
 
 
@@ -333,6 +396,7 @@ def test_the_lock_of_redis_py_works_unchanged(shared):
 
 
 # ---- Python -------------------------------------------------------------------------------------
+
 
 def test_the_python_client_acquires_and_releases_locks(shared):
     with session(shared) as a, session(shared) as b:
@@ -484,7 +548,7 @@ def test_an_owner_name_that_is_in_use_is_refused_unless_the_session_joins_it(sha
         with session(shared, owner="py/worker", lease=1, join=True) as b:
             assert b.acquire("py/mine").token == held.token
             b.acquire("py/more")
-        holder, = a.info("py/mine")["holders"]
+        (holder,) = a.info("py/mine")["holders"]
         assert holder["count"] == 1, "who joined has given back its own"
         with pytest.raises(quorate.NotFound):
             a.info("py/more")
@@ -507,9 +571,13 @@ with quorate.LockSession(sys.argv[2], lease=600) as session, session.acquire("py
 def test_a_client_suspended_for_longer_than_its_lease_loses_its_locks(shared, tmp_path):
     asleep = types.SimpleNamespace(directory=tmp_path, environment=dict(os.environ))
     machine = Machine(asleep, build(tmp_path))
-    sleeper = subprocess.Popen([sys.executable, "-c", SLEEPER, PACKAGE, nodes_of(shared)[0]],
-                               env=asleep.environment, stdin=subprocess.PIPE,
-                               stdout=subprocess.PIPE, text=True)
+    sleeper = subprocess.Popen(
+        [sys.executable, "-c", SLEEPER, PACKAGE, nodes_of(shared)[0]],
+        env=asleep.environment,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    )
     assert sleeper.stdout.readline() == "False\n"
     machine.sleep(601)
     assert sleeper.communicate("\n", timeout=60)[0] == "True\n"
@@ -560,6 +628,7 @@ def test_the_python_lock_recipes_work(shared):
 
 # ---- rights -------------------------------------------------------------------------------------
 
+
 def test_permissions_are_checked_per_lock_name(directory, tmp_path):
     token_file = tmp_path / "root.token"
     token_file.write_text("r" * 48 + "\n")
@@ -572,18 +641,30 @@ def test_permissions_are_checked_per_lock_name(directory, tmp_path):
         root = {"Authorization": "Bearer " + "r" * 48}
         client = Client(node.http, 20)
         cluster.wait(lambda: "" if node.ready() else "not ready")
-        user = {"password": "correct horse battery",
-                "grants": [{"service": "lock", "prefix": "team/", "rights": ["read", "write"]}]}
-        cluster.wait(lambda: "" if client.call("PUT", "/access/users/ada", json.dumps(user),
-                                               root).ok else "no user")
+        user = {
+            "password": "correct horse battery",
+            "grants": [{"service": "lock", "prefix": "team/", "rights": ["read", "write"]}],
+        }
+        cluster.wait(
+            lambda: (
+                ""
+                if client.call("PUT", "/access/users/ada", json.dumps(user), root).ok
+                else "no user"
+            )
+        )
         ada = {"Authorization": "Basic YWRhOmNvcnJlY3QgaG9yc2UgYmF0dGVyeQ=="}
 
         def status(method, path, body, headers):
             return client.call(method, path, json.dumps(body) if body else None, headers).status
 
         mine = {"owner": "team/1"}
-        cluster.wait(lambda: "" if status("GET", "/v1/locks?prefix=team/", None, ada) == 200
-                     else "ada is not known yet")
+        cluster.wait(
+            lambda: (
+                ""
+                if status("GET", "/v1/locks?prefix=team/", None, ada) == 200
+                else "ada is not known yet"
+            )
+        )
         assert status("POST", "/v1/locks/team/x/acquire", mine, ada) == 200
         assert status("POST", "/v1/locks/other/acquire", mine, ada) == 403
         assert status("POST", "/v1/locks/team/y/acquire", {"owner": "root"}, ada) == 403

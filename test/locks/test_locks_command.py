@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Black-box tests of `quorate lock`: running a command under a lock, and the subcommands."""
+
 import json
 import os
 import re
@@ -37,13 +38,16 @@ def ask(cluster, path):
 
 def wait_for_waiter(cluster, name):
     """Blocks until the lock has one waiter."""
+
     def look():
         answer = ask(cluster, f"/v1/locks/{name}")
         return "" if answer.ok and answer.json()["waiter_count"] == 1 else "nobody waits"
+
     cluster.wait(look)
 
 
 # ---- a command under a lock ---------------------------------------------------------------------
+
 
 def test_a_command_runs_under_its_lock(shared, tmp_path):
     script = 'echo "$QUORATE_LOCK_TOKEN $QUORATE_LOCK_NAME"; exit 7'
@@ -58,8 +62,10 @@ def test_a_command_runs_under_its_lock(shared, tmp_path):
     path = tmp_path / "count"
     path.write_text("0")
     add = f"n=$(cat {path}); sleep 0.02; echo $((n + 1)) > {path}"
-    threads = [threading.Thread(target=quorate_lock, args=(shared, "cli/count", "--", "sh", "-c",
-                                                           add)) for _ in range(10)]
+    threads = [
+        threading.Thread(target=quorate_lock, args=(shared, "cli/count", "--", "sh", "-c", add))
+        for _ in range(10)
+    ]
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -70,14 +76,16 @@ def test_a_command_runs_under_its_lock(shared, tmp_path):
 
 def test_a_lock_wait_can_outlast_the_request_timeout(shared):
     for owner in "a", "b":
-        taken = quorate_lock(shared, "acquire", "cli/long", "--shared", "--owner", owner,
-                             "--lease", "5m")
+        taken = quorate_lock(
+            shared, "acquire", "cli/long", "--shared", "--owner", owner, "--lease", "5m"
+        )
         assert taken.returncode == 0, taken
     timeouts = "--wait", "6s", "--timeout", "5s"
     begun = time.monotonic()
-    waiting = [subprocess.Popen(command_of(shared, *words, *timeouts), stderr=subprocess.PIPE,
-                                text=True)
-               for words in (("acquire", "cli/long", "--owner", "c"), ("upgrade", "cli/long", "a"))]
+    waiting = [
+        subprocess.Popen(command_of(shared, *words, *timeouts), stderr=subprocess.PIPE, text=True)
+        for words in (("acquire", "cli/long", "--owner", "c"), ("upgrade", "cli/long", "a"))
+    ]
     for process in waiting:
         error = process.communicate(timeout=60)[1]
         assert process.returncode == 1 and "quorate: timeout: " in error, error
@@ -97,8 +105,10 @@ def test_a_command_does_not_run_without_its_lock(shared):
     assert 0.6 < time.monotonic() - begun < SOON
     listed = quorate_lock(shared, "list", "cli/busy").stdout
     assert "exclusive" in listed and "me" in listed
-    assert re.search(r": 1 holder, 0 waiters\n  holds  exclusive  me  token \d+  for \d+\.\d s\n",
-                     quorate_lock(shared, "info", "cli/busy").stdout)
+    assert re.search(
+        r": 1 holder, 0 waiters\n  holds  exclusive  me  token \d+  for \d+\.\d s\n",
+        quorate_lock(shared, "info", "cli/busy").stdout,
+    )
     assert "cli/busy" in quorate_lock(shared, "owner", "me").stdout
     assert quorate_lock(shared, "release", "cli/busy", "somebody").returncode == 1
     assert quorate_lock(shared, "break", "cli/busy").stdout == "taken from 1 holder\n"
@@ -108,8 +118,17 @@ def test_a_command_does_not_run_without_its_lock(shared):
 
 
 def test_signals_reach_the_command(shared):
-    command = [BINARY, "lock", "cli/signal", "--node", ",".join(nodes_of(shared)), "--", "sh", "-c",
-               "trap 'echo told; exit 9' TERM; echo ready; while :; do sleep 0.05; done"]
+    command = [
+        BINARY,
+        "lock",
+        "cli/signal",
+        "--node",
+        ",".join(nodes_of(shared)),
+        "--",
+        "sh",
+        "-c",
+        "trap 'echo told; exit 9' TERM; echo ready; while :; do sleep 0.05; done",
+    ]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     assert process.stdout.readline() == "ready\n"
     process.terminate()
@@ -151,9 +170,15 @@ def test_a_command_does_not_begin_if_the_lock_was_lost_since_the_grant(shared, t
 def test_a_machine_that_slept_through_its_lease_has_lost_the_lock(shared, tmp_path):
     asleep = types.SimpleNamespace(directory=tmp_path, environment=dict(os.environ))
     machine = Machine(asleep, build(tmp_path))
-    guard = subprocess.Popen(command_of(shared, "cli/slept", "--lease", "10m", "--", "sh", "-c",
-                                        "echo ready; exec sleep 600"), env=asleep.environment,
-                             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    guard = subprocess.Popen(
+        command_of(
+            shared, "cli/slept", "--lease", "10m", "--", "sh", "-c", "echo ready; exec sleep 600"
+        ),
+        env=asleep.environment,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
     assert guard.stdout.readline() == "ready\n"
     machine.sleep(700)
     try:
@@ -167,13 +192,15 @@ def test_a_nested_command_reenters_the_lock_as_the_same_owner(shared):
     """The inner command releases only its own hold, and leaves the outer lease unchanged."""
     inner = f"{BINARY} lock nest --node {','.join(nodes_of(shared))}"
     mine = '--owner "$QUORATE_LOCK_OWNER"'
-    script = (f"{inner} {mine} --lease 1s -- true || exit 20; "
-              f"{inner} {mine} --lease 1s -- sh -c 'exit 9'; [ $? = 9 ] || exit 21; "
-              f"{inner} --try -- true 2>/dev/null && exit 22; sleep 2; "
-              f"{BINARY} lock info nest --json --node {','.join(nodes_of(shared))}")
+    script = (
+        f"{inner} {mine} --lease 1s -- true || exit 20; "
+        f"{inner} {mine} --lease 1s -- sh -c 'exit 9'; [ $? = 9 ] || exit 21; "
+        f"{inner} --try -- true 2>/dev/null && exit 22; sleep 2; "
+        f"{BINARY} lock info nest --json --node {','.join(nodes_of(shared))}"
+    )
     outer = quorate_lock(shared, "nest", "--lease", "30s", "--", "sh", "-c", script)
     assert outer.returncode == 0, outer
-    holder, = json.loads(outer.stdout)["holders"]
+    (holder,) = json.loads(outer.stdout)["holders"]
     assert holder["count"] == 1
     assert quorate_lock(shared, "info", "nest").returncode == 1, "the outer one gave it back"
 
@@ -216,8 +243,9 @@ def test_a_command_runs_under_several_locks_or_not_at_all(shared):
 
 def test_a_nested_command_with_more_locks_keeps_the_outer_token(shared):
     """With a larger token, the inner command would fence off the outer one."""
-    inner = " ".join(command_of(shared, "cli/own/a", "cli/own/b", "--owner",
-                                '"$QUORATE_LOCK_OWNER"'))
+    inner = " ".join(
+        command_of(shared, "cli/own/a", "cli/own/b", "--owner", '"$QUORATE_LOCK_OWNER"')
+    )
     script = f"echo $QUORATE_LOCK_TOKEN; {inner} -- sh -c 'echo $QUORATE_LOCK_TOKEN'"
     outer = quorate_lock(shared, "cli/own/a", "--", "sh", "-c", script)
     assert outer.returncode == 0, outer
@@ -228,8 +256,9 @@ def test_a_nested_command_with_more_locks_keeps_the_outer_token(shared):
 
 def test_the_cli_upgrades_and_downgrades_a_lock(shared):
     for owner in ("ada", "bob"):
-        assert quorate_lock(shared, "acquire", "cli/up", "--shared", "--owner",
-                            owner).returncode == 0
+        assert (
+            quorate_lock(shared, "acquire", "cli/up", "--shared", "--owner", owner).returncode == 0
+        )
     refused = quorate_lock(shared, "upgrade", "cli/up", "ada")
     assert refused.returncode == 1 and "the lock is not free" in refused.stderr, refused
     assert quorate_lock(shared, "release", "cli/up", "bob").returncode == 0
@@ -244,8 +273,9 @@ def test_the_cli_upgrades_and_downgrades_a_lock(shared):
 
 
 def test_a_command_does_not_release_other_locks_of_its_owner(shared):
-    assert quorate_lock(shared, "acquire", "by/hand", "--owner", "ci", "--lease",
-                        "5m").returncode == 0
+    assert (
+        quorate_lock(shared, "acquire", "by/hand", "--owner", "ci", "--lease", "5m").returncode == 0
+    )
     for words in ([], ["--permits", "2/4"]):
         name = "cli/named" + "".join(words)
         assert quorate_lock(shared, name, *words, "--owner", "ci", "--", "true").returncode == 0

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Kills nodes and pauses clients. A fenced resource must never accept two holders at once."""
+
 import json
 import os
 import pathlib
@@ -116,7 +117,7 @@ def test_a_new_leader_grants_a_silent_holder_one_more_lease(cluster):
                 granted = time.monotonic()
         victim.start()
         cluster.wait(lambda: "" if victim.ready() else "it does not come back")
-        if killed - begun < lease:   # otherwise the lease expired before the kill: retry
+        if killed - begun < lease:  # otherwise the lease expired before the kill: retry
             assert granted - before >= lease, "the new leader counted from before its time"
             return
     raise AssertionError("this machine is too slow for the test to say anything")
@@ -151,12 +152,33 @@ def test_a_paused_client_loses_its_lock_only_after_its_lease(cluster, tmp_path):
     lease = 4.0
 
     def guarded(name, *words, lasts=60.0):
-        return [BINARY, "lock", "paused", "--lease", f"{int(lasts * 1000)}ms", "--grace", "2s",
-                "--node", nodes, *words, "--", sys.executable, str(script), PACKAGE, nodes, name,
-                str(awake)]
+        return [
+            BINARY,
+            "lock",
+            "paused",
+            "--lease",
+            f"{int(lasts * 1000)}ms",
+            "--grace",
+            "2s",
+            "--node",
+            nodes,
+            *words,
+            "--",
+            sys.executable,
+            str(script),
+            PACKAGE,
+            nodes,
+            name,
+            str(awake),
+        ]
 
-    first = subprocess.Popen(guarded("first", lasts=lease), stdout=subprocess.PIPE,
-                             stderr=subprocess.PIPE, text=True, start_new_session=True)
+    first = subprocess.Popen(
+        guarded("first", lasts=lease),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    )
     assert first.stdout.readline() == "wrote\n"
     # The lock outlasts its lease, because the holder renews it.
     time.sleep(lease * 1.5)
@@ -165,8 +187,9 @@ def test_a_paused_client_loses_its_lock_only_after_its_lease(cluster, tmp_path):
 
     os.killpg(first.pid, signal.SIGSTOP)
     stopped = time.monotonic()
-    second = subprocess.run(guarded("second", "--wait", "60s"), capture_output=True, text=True,
-                            timeout=90)
+    second = subprocess.run(
+        guarded("second", "--wait", "60s"), capture_output=True, text=True, timeout=90
+    )
     passed = time.monotonic() - stopped
     assert second.returncode == 0 and second.stdout == "wrote\n", second
     # The last renewal was at most a third of the lease before the holder was paused.
@@ -210,12 +233,15 @@ def test_a_write_of_a_holder_paused_beyond_its_lease_is_refused(cluster, tmp_pat
     script, awake = tmp_path / "sleeper.py", tmp_path / "awake"
     script.write_text(SLEEPER)
     nodes = ",".join(nodes_of(cluster))
-    sleeper = subprocess.Popen([sys.executable, str(script), PACKAGE, nodes, str(awake)],
-                               stdout=subprocess.PIPE, text=True)
+    sleeper = subprocess.Popen(
+        [sys.executable, str(script), PACKAGE, nodes, str(awake)], stdout=subprocess.PIPE, text=True
+    )
     first = int(sleeper.stdout.readline())
     os.kill(sleeper.pid, signal.SIGSTOP)
-    with quorate.LockSession(nodes, lease=10, timeout=60) as session, \
-            quorate.Client(nodes, timeout=60) as client:
+    with (
+        quorate.LockSession(nodes, lease=10, timeout=60) as session,
+        quorate.Client(nodes, timeout=60) as client,
+    ):
         with session.acquire("slept", wait=120) as held:
             assert held.token > first
             client.put("slept/data", "second", fence=held)
@@ -229,6 +255,7 @@ def test_a_write_of_a_holder_paused_beyond_its_lease_is_refused(cluster, tmp_pat
 
 
 # ---- a paused node, and a cluster that is down ---------------------------------------------------
+
 
 def waiter_of(cluster, waits_at):
     """Returns the node addresses, starting with the node that will be paused."""
@@ -256,13 +283,27 @@ def test_a_client_that_waits_at_a_paused_node_still_gets_its_grant(cluster, kind
                     got.append(mine.token)
 
         def wait_by_command():
-            done = subprocess.run([BINARY, "lock", "still", "--lease", "30s", "--node",
-                                   ",".join(nodes), "--", "sh", "-c", "echo $QUORATE_LOCK_TOKEN"],
-                                  capture_output=True, text=True, timeout=300)
+            done = subprocess.run(
+                [
+                    BINARY,
+                    "lock",
+                    "still",
+                    "--lease",
+                    "30s",
+                    "--node",
+                    ",".join(nodes),
+                    "--",
+                    "sh",
+                    "-c",
+                    "echo $QUORATE_LOCK_TOKEN",
+                ],
+                capture_output=True,
+                text=True,
+                timeout=300,
+            )
             got.append(int(done.stdout))
 
-        waiter = threading.Thread(
-            target=wait_by_python if kind == "python" else wait_by_command)
+        waiter = threading.Thread(target=wait_by_python if kind == "python" else wait_by_command)
         waiter.start()
         cluster.wait(lambda: "" if holder.info("still")["waiter_count"] == 1 else "nobody waits")
         still.pause()
@@ -282,8 +323,10 @@ def test_a_wait_survives_the_failure_of_one_node_after_another(cluster):
     first, second = cluster.followers(1)
     nodes = nodes_of(cluster)
     theirs = [f"127.0.0.1:{node.http}" for node in (first, second)]
-    with quorate.LockSession(nodes, lease=60, timeout=60) as holder, \
-            quorate.LockSession(theirs, lease=60, timeout=timeout) as waiter:
+    with (
+        quorate.LockSession(nodes, lease=60, timeout=60) as holder,
+        quorate.LockSession(theirs, lease=60, timeout=timeout) as waiter,
+    ):
         held = holder.acquire("long")
         waits = threading.Thread(target=lambda: got.append(waiter.acquire("long", wait=300).token))
         waits.start()
@@ -308,8 +351,22 @@ def take_turns(kind, node, proxy):
 
     def by_command():
         for _ in range(3):
-            subprocess.run([BINARY, "lock", "turns", "--wait", "100s", "--node", proxy.address,
-                            "--", "sleep", "0.3"], check=True, timeout=120)
+            subprocess.run(
+                [
+                    BINARY,
+                    "lock",
+                    "turns",
+                    "--wait",
+                    "100s",
+                    "--node",
+                    proxy.address,
+                    "--",
+                    "sleep",
+                    "0.3",
+                ],
+                check=True,
+                timeout=120,
+            )
 
     def by_python():
         with quorate.LockSession(proxy.address) as session:
@@ -332,8 +389,11 @@ def test_a_wait_that_outlasts_its_idempotency_key_is_granted_once(cluster, kind)
     """A lock granted twice would never be fully released, and the others would starve."""
     node = cluster.nodes[1]
     # The C++ example holds the lock so briefly that on a fast machine no client would wait.
-    with (ForgetfulRedisProxy(node, at_once=0.005, keeps=0.02) if kind == "cpp"
-          else ForgetfulProxy(node)) as proxy:
+    with (
+        ForgetfulRedisProxy(node, at_once=0.005, keeps=0.02)
+        if kind == "cpp"
+        else ForgetfulProxy(node)
+    ) as proxy:
         take_turns(kind, node, proxy)
         print(f"{proxy.refused} repetitions were refused")
         assert proxy.refused > 5, "no repetition said how old it was"
@@ -350,8 +410,10 @@ def test_an_interrupted_waiter_is_not_granted_the_lock(cluster):
 
     before = signal.signal(signal.SIGALRM, interrupt)
     try:
-        with quorate.LockSession(nodes_of(cluster), lease=60, timeout=30) as holder, \
-                quorate.LockSession(nodes_of(cluster), lease=3, timeout=30) as waiter:
+        with (
+            quorate.LockSession(nodes_of(cluster), lease=60, timeout=30) as holder,
+            quorate.LockSession(nodes_of(cluster), lease=3, timeout=30) as waiter,
+        ):
             held = holder.acquire("left")
             signal.setitimer(signal.ITIMER_REAL, 1.0)
             with pytest.raises(Interrupted):
@@ -395,9 +457,24 @@ def test_a_command_is_killed_if_the_cluster_is_down_for_longer_than_the_lease(cl
     # One worker is a child of the script and ignores SIGTERM. The other is detached in its own
     # session.
     script.write_text(f"(trap '' TERM; sh {worker}) & setsid sh {worker} & wait")
-    process = subprocess.Popen([BINARY, "lock", "whole", "--lease", "2s", "--grace", "1s", "--node",
-                                ",".join(nodes_of(cluster)), "--", "sh", str(script)],
-                               stderr=subprocess.PIPE, text=True)
+    process = subprocess.Popen(
+        [
+            BINARY,
+            "lock",
+            "whole",
+            "--lease",
+            "2s",
+            "--grace",
+            "1s",
+            "--node",
+            ",".join(nodes_of(cluster)),
+            "--",
+            "sh",
+            str(script),
+        ],
+        stderr=subprocess.PIPE,
+        text=True,
+    )
     cluster.wait(lambda: "" if beat.exists() else "the command does not run")
     for node in cluster.nodes.values():
         node.pause()
@@ -415,9 +492,25 @@ def test_a_command_is_killed_if_the_cluster_is_down_for_longer_than_the_lease(cl
 def test_a_waiting_command_does_not_run_after_its_lease_has_expired(cluster):
     with quorate.LockSession(nodes_of(cluster), lease=60, timeout=30) as holder:
         holder.acquire("gone")
-        process = subprocess.Popen([BINARY, "lock", "gone", "--lease", "2s", "--timeout", "1",
-                                    "--node", ",".join(nodes_of(cluster)), "--", "echo", "it runs"],
-                                   stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        process = subprocess.Popen(
+            [
+                BINARY,
+                "lock",
+                "gone",
+                "--lease",
+                "2s",
+                "--timeout",
+                "1",
+                "--node",
+                ",".join(nodes_of(cluster)),
+                "--",
+                "echo",
+                "it runs",
+            ],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
         cluster.wait(lambda: "" if holder.info("gone")["waiter_count"] == 1 else "nobody waits")
         for node in cluster.nodes.values():
             node.kill()

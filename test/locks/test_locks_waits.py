@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Waiting for locks on the command line while nodes stop or responses are delayed."""
+
 import os
 import signal
 import subprocess
@@ -14,8 +15,12 @@ from proxy import ForgetfulProxy, Proxy
 
 
 def lock(*words, nodes):
-    return subprocess.Popen([BINARY, "lock", *words[:1], "--node", ",".join(nodes), *words[1:]],
-                            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    return subprocess.Popen(
+        [BINARY, "lock", *words[:1], "--node", ",".join(nodes), *words[1:]],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
 
 
 def end_of(process, within=60):
@@ -80,8 +85,9 @@ def test_sigterm_during_an_acquire_releases_the_lock_that_was_just_granted(clust
         outer.acquire("kept")
         for turn in range(20):
             with LateAnswers(cluster.nodes[1]) as proxy:
-                ended = lock(f"inner{turn}", "--owner", "outer", "--", "true",
-                             nodes=[proxy.address])
+                ended = lock(
+                    f"inner{turn}", "--owner", "outer", "--", "true", nodes=[proxy.address]
+                )
                 assert proxy.granted.wait(60)
                 os.kill(ended.pid, signal.SIGTERM)
                 told = time.monotonic()
@@ -97,8 +103,10 @@ def test_sigterm_during_an_acquire_releases_the_lock_that_was_just_granted(clust
 
 
 def test_permits_are_released_once_even_if_idempotency_keys_expire(cluster):
-    with ForgetfulProxy(cluster.nodes[1]) as proxy, \
-            quorate.LockSession(proxy.address, lease=60) as session:
+    with (
+        ForgetfulProxy(cluster.nodes[1]) as proxy,
+        quorate.LockSession(proxy.address, lease=60) as session,
+    ):
         permits = [session.acquire_permits("pool", limit=9) for _ in range(9)]
         for left in reversed(range(9)):
             permits.pop().release()

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Queues and messages of the past cost no processor time, disk or descriptors. With -s, the tests
 print their figures."""
+
 import concurrent.futures
 import os
 import re
@@ -37,8 +38,9 @@ def create_queues(node, count):
     the commands can be pipelined."""
     batch = connect(node).pipeline(transaction=False)
     for number in range(count):
-        batch.execute_command("QUEUE.PRODUCE", f"{{reply}}:{number}", "x",
-                              *(("TTL", 1) if number % 2 else ()))
+        batch.execute_command(
+            "QUEUE.PRODUCE", f"{{reply}}:{number}", "x", *(("TTL", 1) if number % 2 else ())
+        )
     batch.execute()
 
 
@@ -66,8 +68,9 @@ def test_an_unused_queue_is_removed_and_a_waiting_consumer_gets_the_next_message
         [first] = client.execute_command("QUEUE.CONSUME", "reply")
         assert client.execute_command("QUEUE.ACK", "reply", first[b"receipt"]) == 1
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            waiting = pool.submit(connect(node).execute_command, "QUEUE.CONSUME", "reply", "WAIT",
-                                  3_600_000)
+            waiting = pool.submit(
+                connect(node).execute_command, "QUEUE.CONSUME", "reply", "WAIT", 3_600_000
+            )
             cluster.wait(lambda: "queue.consume" not in str(client.client_list()) and "no wait")
             machine.sleep(31 * 60)
             machine.set_clock_ahead(31 * 60)
@@ -82,8 +85,9 @@ def test_an_unused_queue_is_removed_and_a_waiting_consumer_gets_the_next_message
 
 
 # In each round, large messages pass through the queue, and a small one stays.
-@pytest.mark.parametrize("rounds, large_messages", [
-    (900, 2), pytest.param(8_300, 16, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "rounds, large_messages", [(900, 2), pytest.param(8_300, 16, marks=pytest.mark.soak)]
+)
 def test_a_few_old_messages_pin_neither_disk_nor_descriptors(directory, rounds, large_messages):
     with Cluster(directory, count=1, settings=STEADY) as cluster:
         node = cluster.start().nodes[1]
@@ -109,8 +113,10 @@ def test_a_few_old_messages_pin_neither_disk_nor_descriptors(directory, rounds, 
             batch.execute()
         cluster.wait(lambda: "" if (node.data / "spill").exists() else "nothing has spilled")
         cluster.wait(lambda: spill_bytes() > rounds * 2 * 4_096 and f"{spill_bytes()} bytes stay")
-        print(f"\nafter {rounds * large_messages * len(large) // MB} MB: {spill_bytes() // MB} MB "
-              f"in spill files, {descriptors()} open descriptors")
+        print(
+            f"\nafter {rounds * large_messages * len(large) // MB} MB: {spill_bytes() // MB} MB "
+            f"in spill files, {descriptors()} open descriptors"
+        )
         assert open_spill_files() <= 4  # two files, each also open for direct I/O
         messages = client.execute_command("QUEUE.PEEK", "jobs", "COUNT", rounds)
         assert [message[b"body"] for message in messages] == [b"s" * 100] * rounds

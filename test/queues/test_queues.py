@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Black-box tests of queues over Redis, HTTP and Python, with killed nodes and paused workers."""
+
 import asyncio
 import concurrent.futures
 import json
@@ -33,12 +34,16 @@ def queue_of(cluster, name, **options):
 
 def test_a_stock_redis_client_sends_and_consumes(shared):
     node = next(iter(shared.nodes.values()))
-    for client in (redis.Redis(port=node.resp, protocol=3),
-                   redis.RedisCluster(host="127.0.0.1", port=node.resp, protocol=3)):
+    for client in (
+        redis.Redis(port=node.resp, protocol=3),
+        redis.RedisCluster(host="127.0.0.1", port=node.resp, protocol=3),
+    ):
         with client:
             first = client.execute_command("QUEUE.PRODUCE", "by/redis", "a", "HEADER", "type", "x")
             assert client.execute_command("QUEUE.PRODUCEMANY", "by/redis", "b", "c") == [
-                first + 1, first + 2]
+                first + 1,
+                first + 2,
+            ]
             taken = client.execute_command("QUEUE.CONSUME", "by/redis", "COUNT", 10)
             assert [message[b"body"] for message in taken] == [b"a", b"b", b"c"]
             assert taken[0][b"headers"] == {b"type": b"x"}
@@ -104,10 +109,15 @@ def test_a_failed_or_cancelled_call_does_not_affect_its_batch(shared, requests):
             sends[0].cancel()
             assert await asyncio.gather(*sends[1:]) == [2, 3] and len(requests) == 1
             assert await outcomes(jobs.send("d"), jobs.send("x", priority=10)) == [
-                int, quorate.InvalidArgument]
+                int,
+                quorate.InvalidArgument,
+            ]
             one, two, *_ = [each.receipt for each in await jobs.receive(10)]
             assert await outcomes(jobs.ack(one), jobs.ack(one), jobs.ack(one, two)) == [
-                list, quorate.LeaseLost, list]
+                list,
+                quorate.LeaseLost,
+                list,
+            ]
             await jobs.configure(messages_max=3)
             sends = [asyncio.create_task(jobs.send(body)) for body in "ef"]
             assert await next(asyncio.as_completed(sends)) == 5
@@ -132,13 +142,17 @@ def test_the_python_client_moves_to_the_leader_of_its_queue(shared, requests):
 
 def test_the_slot_map_of_queues_names_their_leaders(shared):
     """The keyspace has one partition, so its own map has only one leader."""
-    subprocess.run([BINARY, "keyspace", "create", "single", "--node", nodes_of(shared)[0]],
-                   check=True)
+    subprocess.run(
+        [BINARY, "keyspace", "create", "single", "--node", nodes_of(shared)[0]], check=True
+    )
     client = redis.Redis(port=shared.running()[0].resp)
 
     def complaint(jobs, slot):
-        ports = [leader[1] for first, last, leader, *_ in
-                 client.execute_command("KV.SLOTS", "QUEUES") if first <= slot <= last]
+        ports = [
+            leader[1]
+            for first, last, leader, *_ in client.execute_command("KV.SLOTS", "QUEUES")
+            if first <= slot <= last
+        ]
         return None if ports == [shared.nodes[jobs.partitions()[0]["node"]].resp] else str(ports)
 
     with client:
@@ -154,9 +168,23 @@ def test_the_slot_map_of_queues_names_their_leaders(shared):
 
 def test_a_blocking_consume_waits_for_its_whole_timeout(shared):
     begun = time.monotonic()
-    done = subprocess.run([BINARY, "queue", "consume", "by/patience", "--wait", "6s",
-                           "--timeout", "5s", "--node", ",".join(nodes_of(shared))],
-                          capture_output=True, text=True, timeout=60)
+    done = subprocess.run(
+        [
+            BINARY,
+            "queue",
+            "consume",
+            "by/patience",
+            "--wait",
+            "6s",
+            "--timeout",
+            "5s",
+            "--node",
+            ",".join(nodes_of(shared)),
+        ],
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
     assert (done.returncode, done.stderr) == (1, "quorate: there is no message\n")
     assert time.monotonic() - begun >= 6
 
@@ -173,7 +201,7 @@ def test_the_python_client_supports_every_queue_operation(shared):
         assert (first.text, first.key, first.headers, first.priority) == ("ä", b"k", {"a": "b"}, 3)
         assert second.body == b"\xff"
         first.nack()
-        again, = jobs.receive(9)
+        (again,) = jobs.receive(9)
         assert (again.id, again.deliveries) == (first.id, 2)
         with pytest.raises(quorate.LeaseLost):
             first.ack()
@@ -260,8 +288,13 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
     assert "remove it first" in run("configure", "parts", "--partitions", "2").stderr
     keys, each = 12, 5
     with queue_of(shared, "parts") as queue:
-        ids = queue.send_many([{"body": f"{key} {number}", "key": f"k{key}"}
-                               for number in range(each) for key in range(keys)])
+        ids = queue.send_many(
+            [
+                {"body": f"{key} {number}", "key": f"k{key}"}
+                for number in range(each)
+                for key in range(keys)
+            ]
+        )
         assert len(set(ids)) == keys * each, "numbers are unique in the whole queue"
         said = json.loads(run("partitions", "parts", "--json").stdout)["partitions"]
         assert len({part["group"] for part in said}) == 3
@@ -297,14 +330,16 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
 
 # ---- no message is lost --------------------------------------------------------------------------
 
+
 class Load:
     """Runs producers and consumers until stop(). complaints() returns the violations."""
 
     def __init__(self, cluster, producers=4, consumers=4):
         self._cluster, self._stop, self._guard = cluster, threading.Event(), threading.Lock()
         self.sent, self.done, self.failures, self._order = set(), [], [], {}
-        self._threads = [threading.Thread(target=self._produce, args=(number,))
-                         for number in range(producers)]
+        self._threads = [
+            threading.Thread(target=self._produce, args=(number,)) for number in range(producers)
+        ]
         self._threads += [threading.Thread(target=self._consume) for _ in range(consumers)]
         for thread in self._threads:
             thread.start()
@@ -355,8 +390,12 @@ class Load:
 def test_no_message_is_lost_or_reordered_while_leaders_are_killed(cluster, rounds):
     with queue_of(cluster, "load", timeout=60) as queue:
         queue.send("0:0", key="0", id="0:0")
-        group = int(cluster.running()[0].client(10).insist(
-            "GET", "/v1/queues/load").headers["Quorate-Group"])
+        group = int(
+            cluster.running()[0]
+            .client(10)
+            .insist("GET", "/v1/queues/load")
+            .headers["Quorate-Group"]
+        )
     load = Load(cluster)
     for _ in range(rounds(3)):
         before = len(load.done)
@@ -442,14 +481,19 @@ def test_an_acknowledgement_with_a_stale_fencing_token_is_refused(cluster, tmp_p
     with queue_of(cluster, "guarded", timeout=60) as queue:
         queue.send("first")
         queue.send("second")
-        sleeper = subprocess.Popen([sys.executable, str(script), PACKAGE, nodes, str(awake)],
-                                   stdout=subprocess.PIPE, text=True)
+        sleeper = subprocess.Popen(
+            [sys.executable, str(script), PACKAGE, nodes, str(awake)],
+            stdout=subprocess.PIPE,
+            text=True,
+        )
         first = int(sleeper.stdout.readline())
         os.kill(sleeper.pid, signal.SIGSTOP)
-        with quorate.LockSession(nodes, lease=10, timeout=60) as session, \
-                session.acquire("worker", wait=120) as held:
+        with (
+            quorate.LockSession(nodes, lease=10, timeout=60) as session,
+            session.acquire("worker", wait=120) as held,
+        ):
             assert held.token > first
-            message, = queue.receive(fence=held)
+            (message,) = queue.receive(fence=held)
             assert message.text == "second"
             awake.touch()
             os.kill(sleeper.pid, signal.SIGCONT)
@@ -464,9 +508,11 @@ def test_an_acknowledgement_with_a_stale_fencing_token_is_refused(cluster, tmp_p
 def test_error_responses_have_their_codes(shared):
     client = shared.running()[0].client(30)
     assert client.call("POST", "/v1/queues/old/messages", "x").ok
-    for path, body, code in (("old/produce", {"messages": []}, "invalid_argument"),
-                             ("old/ack", {"receipts": ["1-2-3"]}, "lease_lost"),
-                             ("none/redrive", {}, "not_found")):
+    for path, body, code in (
+        ("old/produce", {"messages": []}, "invalid_argument"),
+        ("old/ack", {"receipts": ["1-2-3"]}, "lease_lost"),
+        ("none/redrive", {}, "not_found"),
+    ):
         answer = client.post(f"/v1/queues/{path}", body)
         assert json.loads(answer.body)["error"]["code"] == code, answer
     client.close()

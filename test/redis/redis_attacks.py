@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Expensive calls of every Redis command, and limits for what they may cost a node."""
+
 import pathlib
 import time
 
@@ -18,8 +19,11 @@ def expand(example, count):
         if word == b"[":
             group = []
         elif word == b"]":
-            words += [each.replace(b"%", b"%d" % number) if len(each) < 20 else each
-                      for number in range(1, count + 1) for each in group]
+            words += [
+                each.replace(b"%", b"%d" % number) if len(each) < 20 else each
+                for number in range(1, count + 1)
+                for each in group
+            ]
             group = None
         else:
             word = b"%d" % count if word == b"#" else word.replace(b"~", b" ")
@@ -36,8 +40,8 @@ def examples_of_all_commands(probe):
         generic = name + [b"1"] * (abs(arity) - len(name))
         if arity < 0:
             # The last required argument is the one that repeats, so that the example is valid.
-            generic = [*generic[:max(len(name), len(generic) - 1)], b"[", b"1", b"]"]
-        for example in [each for each in listed if each[:len(name)] == name] or [generic]:
+            generic = [*generic[: max(len(name), len(generic) - 1)], b"[", b"1", b"]"]
+        for example in [each for each in listed if each[: len(name)] == name] or [generic]:
             yield name, arity, example
 
 
@@ -54,6 +58,8 @@ def longest_block(node, probe, is_done, quiet_probes):
 
 
 # Each of these runs longer than its time slice, so that it pauses.
-SLOW_SCRIPTS = [b"for i = 1, 2000000 do end return 1",
-                b"for i = 1, 3000 do redis.call('set', '{k}' .. i, i, 'px', i % 200 + 1) end",
-                b"for i = 1, 5000 do redis.pcall('sadd', KEYS[1], i) end error('undo')"]
+SLOW_SCRIPTS = [
+    b"for i = 1, 2000000 do end return 1",
+    b"for i = 1, 3000 do redis.call('set', '{k}' .. i, i, 'px', i % 200 + 1) end",
+    b"for i = 1, 5000 do redis.pcall('sadd', KEYS[1], i) end error('undo')",
+]

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs a job framework while its servers are killed and paused, and accounts for every job."""
+
 import collections
 import re
 import subprocess
@@ -15,8 +16,13 @@ FEEDING_SECONDS = 8  # for each fault, which begins after a quarter of this time
 # A missing job is lost if no key mentions it, and no job has run for LOST_AFTER seconds (longer
 # than a redelivery takes). If a key mentions it, wait longer: asynq recovers a job in two minutes.
 LOST_AFTER, STUCK_AFTER = 20, 130
-READERS = {b"string": ["GET"], b"hash": ["HGETALL"], b"set": ["SMEMBERS"],
-           b"list": ["LRANGE", 0, -1], b"zset": ["ZRANGE", 0, -1]}
+READERS = {
+    b"string": ["GET"],
+    b"hash": ["HGETALL"],
+    b"set": ["SMEMBERS"],
+    b"list": ["LRANGE", 0, -1],
+    b"zset": ["ZRANGE", 0, -1],
+}
 
 Outcome = collections.namedtuple("Outcome", "acknowledged lost stuck twice restarts")
 
@@ -26,8 +32,9 @@ class Producer:
     job whose enqueue failed may or may not run, and is replaced by a new one."""
 
     def __init__(self, program, ports, per_second):
-        self.process = program.start("produce", ports, stdin=subprocess.PIPE,
-                                     stdout=subprocess.PIPE)
+        self.process = program.start(
+            "produce", ports, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        )
         self.goal, self.refused, self.acknowledged = 0, 0, set()
         threading.Thread(target=self._offer, args=[per_second], daemon=True).start()
         self.listener = threading.Thread(target=self._listen, daemon=True)
@@ -60,8 +67,10 @@ class Producer:
 
 
 def named_server(servers):
-    port = wait(lambda: connect(servers.sentinels[0]).sentinel_master("mymaster")["port"],
-                "Sentinel names nobody")
+    port = wait(
+        lambda: connect(servers.sentinels[0]).sentinel_master("mymaster")["port"],
+        "Sentinel names nobody",
+    )
     return next(server for server in servers.servers if server.resp == port)
 
 

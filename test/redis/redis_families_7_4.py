@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The commands whose effects or errors differ between Redis 7.0 and 7.4, for redis_random.py."""
+
 from redis_families import WORDS
 from redis_families_ordered import STREAMS, timeless
 
@@ -11,24 +12,34 @@ def same_counters(ours, theirs):
 
 
 FAMILIES = {
-    "stream_groups": (STREAMS[0], [
-        *STREAMS[1],
-        "XSETID key id [ ENTRIESADDED length ] [ MAXDELETEDID id ]",
-        "XREAD [ COUNT count ] STREAMS ( key ( id | $ | > ) | key key id id )",
-        *["XREADGROUP GROUP group consumer [ COUNT count ] [ NOACK ] STREAMS key ( > | id )"] * 3,
-        "XREADGROUP GROUP group consumer [ NOACK ] STREAMS key key ( > | id | $ ) >",
-        "! XCLAIM key group consumer idle id ... [ ( FORCE | JUSTID | IDLE 7200000 | TIME 1 | "
-        "RETRYCOUNT count | LASTID id | TIME 'x | IDLE ) ... JUSTID ] [ FORCE ]",
-        "! XAUTOCLAIM key group consumer ( idle | 'x ) bound [ COUNT count ] [ JUSTID ]",
-        *[("XINFO ( STREAM key FULL | GROUPS key | CONSUMERS key group )", same_counters)] * 3,
-    ]),
-    "argument_errors": (WORDS, [
-        "SET key bits", "! RPUSH key 'a", "DEL key",
-        "BITCOUNT key [ index index [ BIT | BYTE ] ]",
-        "BITPOS key bit [ index [ index [ BIT | BYTE ] ] ]",
-        "LPOS key 'a RANK 1", "( ZRANK | ZREVRANK ) key 'a [ WITHSCORE ]",
-        "! ( BLPOP | BZPOPMIN | BRPOPLPUSH key ) key ( 'inf | '1e30 )",
-        "! BLMOVE key key LEFT RIGHT ( 'inf | '1e30 )",
-        "! ( BLMPOP ( 'inf | '1e30 ) 1 key LEFT | BZMPOP ( 'inf | '1e30 ) 1 key MIN )",
-    ]),
+    "stream_groups": (
+        STREAMS[0],
+        [
+            *STREAMS[1],
+            "XSETID key id [ ENTRIESADDED length ] [ MAXDELETEDID id ]",
+            "XREAD [ COUNT count ] STREAMS ( key ( id | $ | > ) | key key id id )",
+            *["XREADGROUP GROUP group consumer [ COUNT count ] [ NOACK ] STREAMS key ( > | id )"]
+            * 3,
+            "XREADGROUP GROUP group consumer [ NOACK ] STREAMS key key ( > | id | $ ) >",
+            "! XCLAIM key group consumer idle id ... [ ( FORCE | JUSTID | IDLE 7200000 | TIME 1 | "
+            "RETRYCOUNT count | LASTID id | TIME 'x | IDLE ) ... JUSTID ] [ FORCE ]",
+            "! XAUTOCLAIM key group consumer ( idle | 'x ) bound [ COUNT count ] [ JUSTID ]",
+            *[("XINFO ( STREAM key FULL | GROUPS key | CONSUMERS key group )", same_counters)] * 3,
+        ],
+    ),
+    "argument_errors": (
+        WORDS,
+        [
+            "SET key bits",
+            "! RPUSH key 'a",
+            "DEL key",
+            "BITCOUNT key [ index index [ BIT | BYTE ] ]",
+            "BITPOS key bit [ index [ index [ BIT | BYTE ] ] ]",
+            "LPOS key 'a RANK 1",
+            "( ZRANK | ZREVRANK ) key 'a [ WITHSCORE ]",
+            "! ( BLPOP | BZPOPMIN | BRPOPLPUSH key ) key ( 'inf | '1e30 )",
+            "! BLMOVE key key LEFT RIGHT ( 'inf | '1e30 )",
+            "! ( BLMPOP ( 'inf | '1e30 ) 1 key LEFT | BZMPOP ( 'inf | '1e30 ) 1 key MIN )",
+        ],
+    ),
 }

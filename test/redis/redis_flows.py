@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Fetches and starts the programs in redis_programs/, and checks their basic flows."""
+
 import collections
 import contextlib
 import fcntl
@@ -12,12 +13,14 @@ import subprocess
 import sys
 
 SOURCES = pathlib.Path(__file__).resolve().parent / "redis_programs"
-CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache",
-                     "quorate/redis-programs")
+CACHE = pathlib.Path(
+    os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache", "quorate/redis-programs"
+)
 FLOW_WITHIN = 300
 RUNS_OF_A_FLOW = {"plain": 1, "delayed": 1, "flaky": 2, "broken": 2}
-SUPERVISOR = ('trap "kill -KILL 0" TERM; '
-              'while :; do "$@" & wait $!; echo >>restarts; sleep 0.5; done')
+SUPERVISOR = (
+    'trap "kill -KILL 0" TERM; while :; do "$@" & wait $!; echo >>restarts; sleep 0.5; done'
+)
 
 
 def cached(name, files, *commands):
@@ -31,21 +34,40 @@ def cached(name, files, *commands):
             for file in files:
                 shutil.copy(SOURCES / file, folder)
             for command in commands:
-                subprocess.run(command, shell=True, cwd=folder, check=True, stdout=sys.stderr,
-                               env={**os.environ, "PYTHON": sys.executable})
+                subprocess.run(
+                    command,
+                    shell=True,
+                    cwd=folder,
+                    check=True,
+                    stdout=sys.stderr,
+                    env={**os.environ, "PYTHON": sys.executable},
+                )
             made.write("yes\n")
     return folder
 
 
 def conda(package):
-    return cached(package.partition("=")[0], [],
-                  f"micromamba create -q -y -p ./env -c conda-forge {package}") / "env"
+    return (
+        cached(
+            package.partition("=")[0],
+            [],
+            f"micromamba create -q -y -p ./env -c conda-forge {package}",
+        )
+        / "env"
+    )
 
 
 def interpreter(requirements="requirements.txt"):
-    return cached("python", [requirements], '"$PYTHON" -m venv --without-pip .',
-                  '"$PYTHON" -m pip --python bin/python install --quiet --no-deps --no-compile '
-                  f"-r {requirements}") / "bin/python"
+    return (
+        cached(
+            "python",
+            [requirements],
+            '"$PYTHON" -m venv --without-pip .',
+            '"$PYTHON" -m pip --python bin/python install --quiet --no-deps --no-compile '
+            f"-r {requirements}",
+        )
+        / "bin/python"
+    )
 
 
 def python(script, *requirements):
@@ -56,6 +78,7 @@ def node(script):
     def command():
         folder = cached("node", ["package.json"], "npm install --silent --no-audit --no-fund")
         return ["env", f"NODE_PATH={folder}/node_modules", "node", SOURCES / script]
+
     return command
 
 
@@ -73,22 +96,29 @@ def gitea():
 
 
 def spring_session():
-    folder = cached("spring", ["spring/pom.xml", "spring/Shop.java"],
-                    "mvn -q -B dependency:copy-dependencies -DoutputDirectory=.",
-                    "javac -cp '*' -d . Shop.java")
+    folder = cached(
+        "spring",
+        ["spring/pom.xml", "spring/Shop.java"],
+        "mvn -q -B dependency:copy-dependencies -DoutputDirectory=.",
+        "javac -cp '*' -d . Shop.java",
+    )
     return [interpreter(), SOURCES / "with_spring.py", f"{folder}:{folder}/*"]
 
 
 def stackexchange():
     dotnet = conda("dotnet=10") / "lib/dotnet/dotnet"
-    folder = cached("stackexchange", ["dotnet/Orders.csproj", "dotnet/Orders.cs"],
-                    f"DOTNET_CLI_TELEMETRY_OPTOUT=1 {dotnet} build --disable-build-servers -o out")
+    folder = cached(
+        "stackexchange",
+        ["dotnet/Orders.csproj", "dotnet/Orders.cs"],
+        f"DOTNET_CLI_TELEMETRY_OPTOUT=1 {dotnet} build --disable-build-servers -o out",
+    )
     return [dotnet, folder / "out/Orders.dll"]
 
 
 def redisson():
-    jars = cached("redisson", ["pom.xml"],
-                  "mvn -q -B dependency:copy-dependencies -DoutputDirectory=.")
+    jars = cached(
+        "redisson", ["pom.xml"], "mvn -q -B dependency:copy-dependencies -DoutputDirectory=."
+    )
     return ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{jars}/*", SOURCES / "WithRedisson.java"]
 
 
@@ -137,11 +167,17 @@ class Program(contextlib.ExitStack):
             # If this process dies, `timeout` passes the signal on to its process group.
             # A new session would defeat `nice`: Linux gives each session an equal processor share.
             process = subprocess.Popen(
-                ["setpriv", "--pdeathsig", "TERM", "timeout", "0", *wrapper,
-                 *self.command, mode], cwd=self.directory, process_group=0,
-                env={**os.environ, "PORTS": " ".join(map(str, ports)),
-                     "URL": f"redis://127.0.0.1:{ports[0]}/0", **self.environment},
-                **{"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **streams})
+                ["setpriv", "--pdeathsig", "TERM", "timeout", "0", *wrapper, *self.command, mode],
+                cwd=self.directory,
+                process_group=0,
+                env={
+                    **os.environ,
+                    "PORTS": " ".join(map(str, ports)),
+                    "URL": f"redis://127.0.0.1:{ports[0]}/0",
+                    **self.environment,
+                },
+                **{"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **streams},
+            )
         self.callback(end_group, process)
         return process
 
@@ -155,8 +191,10 @@ class Program(contextlib.ExitStack):
         return (self.directory / "restarts").stat().st_size
 
     def logs(self):
-        return "".join(f"\n---- {log.name}\n{log.read_text(errors='replace')[-2_000:]}"
-                       for log in sorted(self.directory.glob("*.log")))
+        return "".join(
+            f"\n---- {log.name}\n{log.read_text(errors='replace')[-2_000:]}"
+            for log in sorted(self.directory.glob("*.log"))
+        )
 
 
 def end_group(process):

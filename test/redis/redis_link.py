@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Speaks the Redis protocol without a client library."""
+
 import socket
 
 import pytest

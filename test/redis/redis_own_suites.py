@@ -8,6 +8,7 @@ The suites expect port 6379 and flush that server, so each run gets its own netw
 
 writes the verdicts and the output of the suite into FOLDER. The options go to the suite's tool.
 """
+
 import json
 import os
 import pathlib
@@ -25,8 +26,15 @@ ASYNQ = "github.com/hibiken/asynq"
 
 def run_logged(words, cwd, log):
     with open(log, "w") as output:
-        subprocess.run(["setpriv", "--pdeathsig", "KILL", *words], cwd=cwd, stdout=output,
-                       stderr=output, stdin=subprocess.DEVNULL, timeout=SUITE_WITHIN, check=False)
+        subprocess.run(
+            ["setpriv", "--pdeathsig", "KILL", *words],
+            cwd=cwd,
+            stdout=output,
+            stderr=output,
+            stdin=subprocess.DEVNULL,
+            timeout=SUITE_WITHIN,
+            check=False,
+        )
 
 
 class PytestSuite:
@@ -39,22 +47,42 @@ class PytestSuite:
         self.python, self.folder = interpreter(self.requirements), None
         self.programs = self.python.parent
         if self.sources:
-            pinned = next(line for line in (SOURCES / self.requirements).read_text().split()
-                          if line.startswith(f"{self.sources}=="))
+            pinned = next(
+                line
+                for line in (SOURCES / self.requirements).read_text().split()
+                if line.startswith(f"{self.sources}==")
+            )
             self.folder = cached(
-                self.sources, [],
+                self.sources,
+                [],
                 f'"$PYTHON" -m pip download --quiet --no-deps --no-binary {self.sources} {pinned}',
-                "tar --extract --strip-components=1 --file *.tar.gz")
+                "tar --extract --strip-components=1 --file *.tar.gz",
+            )
 
     def verdicts(self, scratch, options):
         report = scratch / "report.xml"
-        run_logged(["env", f"PATH={self.programs}:{os.environ['PATH']}", self.python, "-m",
-                    "pytest", "-v", f"--junitxml={report}", *self.arguments, *options],
-                   self.folder or scratch, scratch / "suite.log")
+        run_logged(
+            [
+                "env",
+                f"PATH={self.programs}:{os.environ['PATH']}",
+                self.python,
+                "-m",
+                "pytest",
+                "-v",
+                f"--junitxml={report}",
+                *self.arguments,
+                *options,
+            ],
+            self.folder or scratch,
+            scratch / "suite.log",
+        )
         names = {"failure": "failed", "error": "failed", "skipped": "skipped"}
-        return {f"{case.get('classname')}.{case.get('name')}":
-                next((names[part.tag] for part in case if part.tag in names), "passed")
-                for case in ElementTree.parse(report).iter("testcase")}
+        return {
+            f"{case.get('classname')}.{case.get('name')}": next(
+                (names[part.tag] for part in case if part.tag in names), "passed"
+            )
+            for case in ElementTree.parse(report).iter("testcase")
+        }
 
 
 class JuiceFsSuite(PytestSuite):
@@ -83,33 +111,58 @@ class AsynqSuite(GoSuite):
     def prepare(self):
         version = re.search(rf"{ASYNQ} (\S+)", (SOURCES / "go.mod").read_text())[1]
         self.folder = cached(
-            "asynq-tests", [], f"go mod download {ASYNQ}@{version}",
+            "asynq-tests",
+            [],
+            f"go mod download {ASYNQ}@{version}",
             f'cp -r --no-preserve=mode "$(go env GOMODCACHE)/{ASYNQ}@{version}/." .',
-            "go test -vet=off -c . ./internal/rdb")
+            "go test -vet=off -c . ./internal/rdb",
+        )
 
 
 class DaprSuite(GoSuite):
     def prepare(self):
         # The suites import the SDKs of two clouds, which are not worth optimising.
-        self.folder = cached("dapr", ["dapr/go.mod", "dapr/go.sum", "dapr/dapr_test.go"],
-                             "go test -vet=off -gcflags='github.com/...=-N -l' -c")
+        self.folder = cached(
+            "dapr",
+            ["dapr/go.mod", "dapr/go.sum", "dapr/dapr_test.go"],
+            "go test -vet=off -gcflags='github.com/...=-N -l' -c",
+        )
 
 
 # These options keep pytest from loading Quorate's own pytest.ini and conftest.py.
-STANDALONE = ("--config-file=/dev/null", f"--rootdir={SOURCES}", "--noconftest",
-              "-p", "no:cacheprovider")
+STANDALONE = (
+    "--config-file=/dev/null",
+    f"--rootdir={SOURCES}",
+    "--noconftest",
+    "-p",
+    "no:cacheprovider",
+)
 SUITES = {
-    "huey": PytestSuite("--pyargs", "huey.tests.test_storage", "huey.tests.test_helpers",
-                        "huey.tests.test_wrappers", "-k", "not Sqlite and not File"),
+    "huey": PytestSuite(
+        "--pyargs",
+        "huey.tests.test_storage",
+        "huey.tests.test_helpers",
+        "huey.tests.test_wrappers",
+        "-k",
+        "not Sqlite and not File",
+    ),
     "asynq": AsynqSuite(),
     "rq": PytestSuite("tests", sources="rq", requirements="requirements-rq.txt"),
     "redis-py": PytestSuite(
-        *(f"tests/test_{name}.py" for name in
-          "commands pipeline pubsub scripting function lock monitor encoding hash".split()),
-        "-m", "not onlycluster and not redismod", "-o", "filterwarnings=", sources="redis"),
+        *(
+            f"tests/test_{name}.py"
+            for name in "commands pipeline pubsub scripting function lock monitor encoding hash".split()
+        ),
+        "-m",
+        "not onlycluster and not redismod",
+        "-o",
+        "filterwarnings=",
+        sources="redis",
+    ),
     "dapr": DaprSuite(),
-    "langgraph": PytestSuite(*STANDALONE, SOURCES / "langgraph_suite.py",
-                             requirements="requirements-langgraph.txt"),
+    "langgraph": PytestSuite(
+        *STANDALONE, SOURCES / "langgraph_suite.py", requirements="requirements-langgraph.txt"
+    ),
     "juicefs": JuiceFsSuite(*STANDALONE, SOURCES / "juicefs_suite.py"),
 }
 
@@ -125,8 +178,23 @@ def verdicts_on(server, name, scratch):
     redis_7_4()
     folder = scratch / server
     folder.mkdir()
-    subprocess.run(["setpriv", "--pdeathsig", "KILL", "unshare", "--map-root-user", "--net",
-                    "--mount", sys.executable, __file__, name, server, folder], check=True)
+    subprocess.run(
+        [
+            "setpriv",
+            "--pdeathsig",
+            "KILL",
+            "unshare",
+            "--map-root-user",
+            "--net",
+            "--mount",
+            sys.executable,
+            __file__,
+            name,
+            server,
+            folder,
+        ],
+        check=True,
+    )
     return json.loads((folder / "verdicts.json").read_text())
 
 

@@ -22,6 +22,7 @@ Replies must be byte-identical, unless the step has a judge. A judge is a functi
 two lists of parsed replies, ours first, and returns whether they agree. Strings are parsed as
 bytes; arrays, sets and maps as flat lists; null as None; the rest as integers, or texts like "+OK".
 """
+
 import argparse
 import collections
 import contextlib
@@ -48,8 +49,19 @@ TRANSACTION_CHANCES = (0.03, 0.03, 0.5)
 # One of these commands is in a tenth of the transactions, and makes EXEC fail.
 REFUSED_COMMANDS = ([b"NOSUCH", b"x"], [b"GET"])
 DAMAGED = 0.08
-WRONG_WORDS = (b"x", b"-1", b"0", b"1.5", b"01", b"+1", b" 1", b"-0", b"9223372036854775808",
-               b"-9223372036854775808", b"\xff\r\n")
+WRONG_WORDS = (
+    b"x",
+    b"-1",
+    b"0",
+    b"1.5",
+    b"01",
+    b"+1",
+    b" 1",
+    b"-0",
+    b"9223372036854775808",
+    b"-9223372036854775808",
+    b"\xff\r\n",
+)
 # Redis's SORT fails if an earlier command left ERANGE in errno. This no-op command resets errno.
 CLEAR_ERRNO = b"ZADD none XX 1.5 a".split()
 COMMON = {"key": ["k1", "k2", "k3", "k4", "k5", "k6"], "db": list(DATABASES)}
@@ -61,6 +73,7 @@ class Difference(AssertionError):
 
 # ---- templates ----------------------------------------------------------------------------------
 
+
 def as_bytes(word):
     return word if isinstance(word, bytes) else str(word).encode()
 
@@ -70,8 +83,10 @@ class Step:
         template, self.judge = (entry, None) if isinstance(entry, str) else entry
         self.may_be_damaged = not template.startswith("!") and " ; " not in template
         self.pools = {**COMMON, **pools}
-        self.parts = [self.compile(collections.deque(part.split()))
-                      for part in template.removeprefix("!").split(" ; ")]
+        self.parts = [
+            self.compile(collections.deque(part.split()))
+            for part in template.removeprefix("!").split(" ; ")
+        ]
 
     def compile(self, tokens):
         """Consumes tokens up to a closing bracket, and returns a function that appends words."""
@@ -90,6 +105,7 @@ class Step:
         def append(chance, words, drawn):
             for part in choices[int(chance.random() * len(choices))]:
                 part(chance, words, drawn)
+
         return append
 
     def compile_word(self, token):
@@ -108,6 +124,7 @@ class Step:
                 made = pool(chance)
                 words.extend(map(as_bytes, made if isinstance(made, list) else [made]))
             drawn[token] = words[-1]
+
         return append
 
     def commands(self, chance, **drawn):
@@ -118,7 +135,7 @@ class Step:
             words = commands[0]
             at = chance.randrange(1, len(words))
             wrong = chance.choice(WRONG_WORDS)
-            words[at:at + 1] = chance.choice(([], [words[at]] * 2, [wrong], [words[at], wrong]))
+            words[at : at + 1] = chance.choice(([], [words[at]] * 2, [wrong], [words[at], wrong]))
             words[:] = [word or b"x" for word in words]  # Quorate rejects empty keys
         return [CLEAR_ERRNO, *commands] if commands[0][0].startswith(b"SORT") else commands
 
@@ -127,6 +144,7 @@ def repeated(part, counts):
     def append(chance, words, drawn):
         for _ in range(counts[int(chance.random() * len(counts))]):
             part(chance, words, drawn)
+
     return append
 
 
@@ -152,6 +170,7 @@ def random_commands(chance, count, *names):
 
 # ---- the protocol -------------------------------------------------------------------------------
 
+
 def end_of(data, at):
     """Returns the end offset of the reply that starts at `at`, or 0 if it is incomplete."""
     missing = 1
@@ -161,10 +180,10 @@ def end_of(data, at):
             return 0
         kind = data[at]
         missing -= 1
-        if kind in b"$=" and (size := int(data[at + 1:end])) >= 0:
+        if kind in b"$=" and (size := int(data[at + 1 : end])) >= 0:
             end += size + 2
         elif kind in b"*~>%":
-            missing += max(0, int(data[at + 1:end])) * (2 if kind == ord("%") else 1)
+            missing += max(0, int(data[at + 1 : end])) * (2 if kind == ord("%") else 1)
         at = end + 2
     return at if at <= len(data) else 0
 
@@ -182,7 +201,7 @@ def parsed(reply):
     if reply[0] in b"*~>%":
         return [parsed(element) for element in elements(reply)]
     if reply[0] in b"$=":
-        return reply[reply.index(b"\n") + 1:-2]
+        return reply[reply.index(b"\n") + 1 : -2]
     return int(reply[1:]) if reply.startswith(b":") else reply[:-2].decode("latin-1")
 
 
@@ -192,9 +211,13 @@ def unsigned_zero(reply):
 
 
 def encoded(commands):
-    return b"".join([b"*%d\r\n" % len(words) +
-                     b"".join([b"$%d\r\n%s\r\n" % (len(word), word) for word in words])
-                     for words in commands])
+    return b"".join(
+        [
+            b"*%d\r\n" % len(words)
+            + b"".join([b"$%d\r\n%s\r\n" % (len(word), word) for word in words])
+            for words in commands
+        ]
+    )
 
 
 class Connection:
@@ -207,7 +230,7 @@ class Connection:
             more = self.socket.recv(1 << 20)
             if not more:
                 raise Difference("a server has closed its connection")
-            self.data, self.at = self.data[self.at:] + more, 0
+            self.data, self.at = self.data[self.at :] + more, 0
         begin, self.at = self.at, end
         return self.data[begin:end]
 
@@ -230,6 +253,7 @@ def version_at(port):
 
 
 # ---- the comparison -----------------------------------------------------------------------------
+
 
 class Comparison:
     def __init__(self, ports, seed, names=None, with_events=True, keyspace=None):
@@ -265,8 +289,10 @@ class Comparison:
         for server in self.servers:
             server.ask(f"HELLO {protocol}")
         for _ in range(PIPELINES_PER_CHECK):
-            drawn = [(step.commands(chance), step.judge)
-                     for step in chance.choices(steps, k=chance.choice(STEPS_PER_PIPELINE))]
+            drawn = [
+                (step.commands(chance), step.judge)
+                for step in chance.choices(steps, k=chance.choice(STEPS_PER_PIPELINE))
+            ]
             self.send(self.grouped(drawn))
         self.compare_events()
         self.compare_contents()
@@ -294,8 +320,10 @@ class Comparison:
             commands += [[b"MULTI"], *inner, [b"EXEC"]] if is_atomic else inner
         data = encoded(commands)
         # Send from threads: a server may stop reading until its replies are read.
-        senders = [threading.Thread(target=server.socket.sendall, args=(data,), daemon=True)
-                   for server in self.servers]
+        senders = [
+            threading.Thread(target=server.socket.sendall, args=(data,), daemon=True)
+            for server in self.servers
+        ]
         for sender in senders:
             sender.start()
         for is_atomic, steps in groups:
@@ -332,33 +360,44 @@ class Comparison:
             if ours == theirs:
                 return
         pairs = [(a[:1], b[:1]) for a, b in zip(ours, theirs) if a != b]
-        if judge and all(a == b != b"-" for a, b in pairs) and \
-                judge([*map(parsed, ours)], [*map(parsed, theirs)]):
+        if (
+            judge
+            and all(a == b != b"-" for a, b in pairs)
+            and judge([*map(parsed, ours)], [*map(parsed, theirs)])
+        ):
             return
         self.fail(commands, ours, theirs)
 
     def fail(self, commands, ours, theirs):
         def shown(lines):
             return "".join(f"    {repr(b' '.join(words))[2:-1]:.300}\n" for words in lines)
+
         keys = {word for words in commands for word in words[1:3]}
         before = [words for words in self.past if keys.intersection(words[1:3])][-12:]
-        raise Difference(f"after {self.compared} commands, of which these were the last with its "
-                         f"keys:\n{shown(before)}the servers differ in\n{shown(commands)}"
-                         f"Quorate: {ours!r:.2000}\nRedis:   {theirs!r:.2000}")
+        raise Difference(
+            f"after {self.compared} commands, of which these were the last with its "
+            f"keys:\n{shown(before)}the servers differ in\n{shown(commands)}"
+            f"Quorate: {ours!r:.2000}\nRedis:   {theirs!r:.2000}"
+        )
 
     def compare_events(self):
         lists = []
         for server, listener in zip(self.servers, self.listeners):
             server.ask("PUBLISH __keyevent@end end")
-            events = iter(listener.receive, encoded(
-                [[b"pmessage", b"__keyevent@*", b"__keyevent@end", b"end"]]))
+            events = iter(
+                listener.receive,
+                encoded([[b"pmessage", b"__keyevent@*", b"__keyevent@end", b"end"]]),
+            )
             # Redis stores a key with an expiry in the past, and then expires it.
             lists.append([event for event in events if b"__:expired\r" not in event])
         if lists and lists[0] != lists[1]:
-            at = next(at for at, (a, b) in enumerate(zip(*(each + [b""] for each in lists)))
-                      if a != b)
-            self.fail([], *([parsed(event)[2:] for event in each[max(0, at - 4):at + 3]]
-                            for each in lists))
+            at = next(
+                at for at, (a, b) in enumerate(zip(*(each + [b""] for each in lists))) if a != b
+            )
+            self.fail(
+                [],
+                *([parsed(event)[2:] for event in each[max(0, at - 4) : at + 3]] for each in lists),
+            )
 
     def compare_contents(self):
         for db in DATABASES:
@@ -368,19 +407,42 @@ class Comparison:
                 self.fail([[b"KEYS", key] for key in {*ours} ^ {*theirs}], ours, theirs)
             self.servers[1].socket.sendall(encoded([b"TYPE", key] for key in theirs))
             kinds = [parsed(self.servers[1].receive())[1:] for _ in theirs]
-            self.send([(False, [(step.commands(self.chance, key=key), step.judge)
-                                for key, kind in zip(theirs, kinds)
-                                for step in self.contents["any"] + self.contents[kind]])])
+            self.send(
+                [
+                    (
+                        False,
+                        [
+                            (step.commands(self.chance, key=key), step.judge)
+                            for key, kind in zip(theirs, kinds)
+                            for step in self.contents["any"] + self.contents[kind]
+                        ],
+                    )
+                ]
+            )
 
 
 @contextlib.contextmanager
 def real_redis(directory, *flags, program=None):
     """Yields a Redis's port. In Debian's redis-tools, redis-check-rdb is also the server."""
     port = free_port()
-    words = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "",
-             "--dir", str(directory), *flags]
-    with subprocess.Popen(words, executable=program or shutil.which("redis-check-rdb"),
-                          stdout=subprocess.DEVNULL, env={"LC_ALL": "C"}) as server:
+    words = [
+        "redis-server",
+        "--port",
+        str(port),
+        "--bind",
+        "127.0.0.1",
+        "--save",
+        "",
+        "--dir",
+        str(directory),
+        *flags,
+    ]
+    with subprocess.Popen(
+        words,
+        executable=program or shutil.which("redis-check-rdb"),
+        stdout=subprocess.DEVNULL,
+        env={"LC_ALL": "C"},
+    ) as server:
         try:
             while server.poll() is None:
                 with contextlib.suppress(ConnectionError):
@@ -409,8 +471,9 @@ def main():
             port = cluster.start().nodes[1].resp
         ports = (port, stack.enter_context(real_redis(directory, program=options.redis)))
         begun = time.monotonic()
-        count = Comparison(ports, options.seed, options.family,
-                           not options.no_events).run(options.count)
+        count = Comparison(ports, options.seed, options.family, not options.no_events).run(
+            options.count
+        )
         print(f"{count} commands compared, {count / (time.monotonic() - begun):.0f} a second")
 
 

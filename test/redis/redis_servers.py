@@ -4,6 +4,7 @@
 Each is a context manager. `ports` are for plain clients, and `sentinels` for Sentinel clients. The
 `servers` can be killed, started, paused and resumed.
 """
+
 import contextlib
 import functools
 import pathlib
@@ -44,8 +45,12 @@ class Nodes(Cluster):
 
     def __init__(self, directory, settings=STEADY, first_port=None, network=None):
         self.first_port = first_port
-        super().__init__(pathlib.Path(directory) / "cluster", 3,
-                         {**SETTINGS, **WITH_SENTINEL, **settings}, network)
+        super().__init__(
+            pathlib.Path(directory) / "cluster",
+            3,
+            {**SETTINGS, **WITH_SENTINEL, **settings},
+            network,
+        )
         self.servers = list(self.nodes.values())
         self.ports = [node.resp for node in self.servers]
         self.sentinels = [node.sentinel for node in self.servers]
@@ -82,12 +87,18 @@ class RootClient(Client):
 
     def __init__(self, port, authority, timeout=5.0, host="127.0.0.1"):
         context = ssl.create_default_context(cafile=authority)
-        super().__init__(port, timeout, lambda _, seconds: context.wrap_socket(
-            socket.create_connection((host, port), seconds), server_hostname="localhost"))
+        super().__init__(
+            port,
+            timeout,
+            lambda _, seconds: context.wrap_socket(
+                socket.create_connection((host, port), seconds), server_hostname="localhost"
+            ),
+        )
 
     def call(self, method, path, body=None, headers=None):
-        return super().call(method, path, body,
-                            {"Authorization": f"Bearer {ROOT_TOKEN}", **(headers or {})})
+        return super().call(
+            method, path, body, {"Authorization": f"Bearer {ROOT_TOKEN}", **(headers or {})}
+        )
 
 
 class BalancedNodes(Nodes):
@@ -98,22 +109,34 @@ class BalancedNodes(Nodes):
         certificates = directory / "certs"
         for number in "123":
             hosts = "localhost,127.0.0.1" + (f",{network.host(number)}" if network else "")
-            subprocess.run([BINARY, "certs", "node", number, "--hosts", hosts,
-                            "--dir", certificates], check=True, capture_output=True)
-        super().__init__(directory, {
-            **settings, "tls.directory": str(certificates), "access.control": True,
-            "access.root_token_file": private(directory / "root.token", ROOT_TOKEN),
-            "declarations": private(directory / "declarations.conf", declarations)},
-            network=network)
+            subprocess.run(
+                [BINARY, "certs", "node", number, "--hosts", hosts, "--dir", certificates],
+                check=True,
+                capture_output=True,
+            )
+        super().__init__(
+            directory,
+            {
+                **settings,
+                "tls.directory": str(certificates),
+                "access.control": True,
+                "access.root_token_file": private(directory / "root.token", ROOT_TOKEN),
+                "declarations": private(directory / "declarations.conf", declarations),
+            },
+            network=network,
+        )
         self.authority, self.port = str(certificates / "ca.pem"), free_port()
-        replacements = {"/etc/haproxy/quorate-ca.pem": self.authority,
-                        "maxconn 8000": "maxconn 400",  # for the usual limit of 1,024 descriptors
-                        "parse-resolv-conf": "nameserver unused 127.0.0.1:9",
-                        "bind :7001": f"bind 127.0.0.1:{self.port}",
-                        "bind :8001": f"bind 127.0.0.1:{free_port()}"}
+        replacements = {
+            "/etc/haproxy/quorate-ca.pem": self.authority,
+            "maxconn 8000": "maxconn 400",  # for the usual limit of 1,024 descriptors
+            "parse-resolv-conf": "nameserver unused 127.0.0.1:9",
+            "bind :7001": f"bind 127.0.0.1:{self.port}",
+            "bind :8001": f"bind 127.0.0.1:{free_port()}",
+        }
         for node in self.servers:
-            node.client = functools.partial(RootClient, node.http, self.authority,
-                                            host=node.client_host)
+            node.client = functools.partial(
+                RootClient, node.http, self.authority, host=node.client_host
+            )
             replacements[f"db{node.number}:7001"] = f"{node.client_host}:{node.resp}"
             replacements[f"db{node.number}:8001"] = f"{node.client_host}:{node.http}"
         text = HAPROXY_FILE.read_text()
@@ -129,7 +152,10 @@ class BalancedNodes(Nodes):
         with open(self.directory / "haproxy.log", "w") as log:
             self.proxy = subprocess.Popen(
                 ["setpriv", "--pdeathsig", "KILL", "haproxy", "-db", "-f", "haproxy.cfg"],
-                cwd=self.directory, stdout=log, stderr=log)
+                cwd=self.directory,
+                stdout=log,
+                stderr=log,
+            )
         wait(self.connect("", ROOT_TOKEN).ping, "HAProxy reaches no node")
         return self
 
@@ -142,8 +168,13 @@ class BalancedNodes(Nodes):
         return f"rediss://{user}:{password}@localhost:{self.port}/0"
 
     def connect(self, user, password):
-        return redis.from_url(self.url(user, password), ssl_ca_certs=self.authority, protocol=2,
-                              socket_timeout=10, retry=None)
+        return redis.from_url(
+            self.url(user, password),
+            ssl_ca_certs=self.authority,
+            protocol=2,
+            socket_timeout=10,
+            retry=None,
+        )
 
 
 class RedisProcess:
@@ -152,12 +183,15 @@ class RedisProcess:
         self.directory = pathlib.Path(directory) / f"redis{self.resp}"
         self.directory.mkdir()
         (self.directory / "redis.conf").write_text(
-            "\n".join([f"port {self.resp}", "bind 127.0.0.1", "logfile log", *lines, ""]))
+            "\n".join([f"port {self.resp}", "bind 127.0.0.1", "logfile log", *lines, ""])
+        )
         self.start()
 
     def start(self):
-        self.process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", self.program,
-                                         "./redis.conf", *self.options], cwd=self.directory)
+        self.process = subprocess.Popen(
+            ["setpriv", "--pdeathsig", "KILL", self.program, "./redis.conf", *self.options],
+            cwd=self.directory,
+        )
         wait(connect(self.resp).ping, "Redis does not answer")
 
     @property
@@ -209,19 +243,30 @@ class ReplicatedValkey:
     """A primary and two replicas, tuned for safety. All sync every write to disk. A primary refuses
     writes if no replica has responded for a second, which is before the Sentinels replace it. The
     Sentinels are never killed or paused."""
+
     name = "Valkey"
 
     def __init__(self, directory):
         start = functools.partial(RedisProcess, directory, program=valkey_9_1())
-        safe = ['save ""', "appendonly yes", "appendfsync always", "repl-diskless-sync-delay 0",
-                "min-replicas-to-write 1", "min-replicas-max-lag 1"]
+        safe = [
+            'save ""',
+            "appendonly yes",
+            "appendfsync always",
+            "repl-diskless-sync-delay 0",
+            "min-replicas-to-write 1",
+            "min-replicas-max-lag 1",
+        ]
         first = start(safe)
-        self.servers = [first, *(start([*safe, f"replicaof 127.0.0.1 {first.resp}"])
-                                 for _ in range(2))]
+        self.servers = [
+            first,
+            *(start([*safe, f"replicaof 127.0.0.1 {first.resp}"]) for _ in range(2)),
+        ]
         wait(lambda: connect(first.resp).info()["connected_slaves"] == 2, "a replica is missing")
-        watching = [f"sentinel monitor mymaster 127.0.0.1 {first.resp} 2",
-                    "sentinel down-after-milliseconds mymaster 2000",
-                    "sentinel failover-timeout mymaster 10000"]
+        watching = [
+            f"sentinel monitor mymaster 127.0.0.1 {first.resp} 2",
+            "sentinel down-after-milliseconds mymaster 2000",
+            "sentinel failover-timeout mymaster 10000",
+        ]
         self.watchers = [start(watching, "--sentinel") for _ in range(3)]
         self.sentinels = [watcher.resp for watcher in self.watchers]
 
@@ -236,10 +281,12 @@ class ReplicatedValkey:
     def is_whole(self):
         roles = {server.resp: connect(server.resp).info("replication") for server in self.servers}
         views = [connect(port).sentinel_master("mymaster") for port in self.sentinels]
-        return (sum(role.get("master_link_status") == "up" for role in roles.values()) == 2
-                and all(view["flags"] == roles[view["port"]]["role"] == "master"
-                        and view["num-slaves"] == 2 and view["num-other-sentinels"] == 2
-                        for view in views))
+        return sum(role.get("master_link_status") == "up" for role in roles.values()) == 2 and all(
+            view["flags"] == roles[view["port"]]["role"] == "master"
+            and view["num-slaves"] == 2
+            and view["num-other-sentinels"] == 2
+            for view in views
+        )
 
     def wait_whole(self):
         wait(self.is_whole, "Valkey has no primary with two replicas")

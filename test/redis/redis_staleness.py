@@ -4,6 +4,7 @@
 Every SET writes a new value. So once a client has seen a value, and a later operation has seen
 another value or none, the first value must never be seen again.
 """
+
 import bisect
 import collections
 import contextlib
@@ -23,12 +24,19 @@ Sighting = collections.namedtuple("Sighting", "begin end value node")
 
 def use(node, keyspace, timeout=60, **options):
     """Returns a client that does not retry, and whose connections all use the keyspace."""
+
     def on_connect(connection):
         connection.on_connect()
         connection.send_command("KV.USE", keyspace)
         connection.read_response()
-    return redis.Redis(port=node.resp, socket_timeout=timeout, redis_connect_func=on_connect,
-                       retry=None, **{"protocol": 2, **options})
+
+    return redis.Redis(
+        port=node.resp,
+        socket_timeout=timeout,
+        redis_connect_func=on_connect,
+        retry=None,
+        **{"protocol": 2, **options},
+    )
 
 
 def find_stale(sightings):
@@ -40,8 +48,10 @@ def find_stale(sightings):
     by_value.pop(None, None)
     for same in by_value.values():
         first, last = min(same, key=lambda each: each.end), same[-1]
-        bounds = (bisect.bisect(sightings, at, key=lambda each: each.begin)
-                  for at in (first.end, last.begin))
+        bounds = (
+            bisect.bisect(sightings, at, key=lambda each: each.begin)
+            for at in (first.end, last.begin)
+        )
         for other in sightings[slice(*bounds)]:
             if other.value != first.value and other.end < last.begin:
                 return first, other, last
@@ -56,8 +66,11 @@ class StalenessCheck:
         self.sightings = {key: [] for key in KEYS}
         self.stopped = threading.Event()
         # A client that only reads is never stuck in a write, so it notices a deposed leader.
-        self.threads = [threading.Thread(target=self.run, args=(node, write_share))
-                        for node in cluster.nodes.values() for write_share in (0, 0.2)]
+        self.threads = [
+            threading.Thread(target=self.run, args=(node, write_share))
+            for node in cluster.nodes.values()
+            for write_share in (0, 0.2)
+        ]
 
     def __enter__(self):
         for thread in self.threads:
@@ -84,7 +97,8 @@ class StalenessCheck:
                     operation = self.write if random.random() < write_share else self.read
                     for key, value in operation(client).items():
                         self.sightings[key].append(
-                            Sighting(begin, time.monotonic(), value, node.number))
+                            Sighting(begin, time.monotonic(), value, node.number)
+                        )
 
     def write(self, client):
         key, value = random.choice(KEYS), b"%d" % next(self.values)

@@ -2,16 +2,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs programs that were written for Redis, unchanged, and prints a table for each part:
 
-    flows      a small flow of each program, on Redis and on three nodes
-    failover   each job framework while servers are killed and paused: three nodes, and Valkey
-               with two replicas and Sentinel
-    together   ten applications on one cluster behind HAProxy, with TLS, while nodes are killed
-    tests      the programs' own test suites, whose verdicts must be the same on both
+flows      a small flow of each program, on Redis and on three nodes
+failover   each job framework while servers are killed and paused: three nodes, and Valkey
+           with two replicas and Sentinel
+together   ten applications on one cluster behind HAProxy, with TLS, while nodes are killed
+tests      the programs' own test suites, whose verdicts must be the same on both
 
-    ./dev suites redis                               all of it, which takes more than an hour
-    ./dev suites redis --part flows                  three minutes
-    ./dev suites redis-celery --jobs 500 --faults 4  one program
+./dev suites redis                               all of it, which takes more than an hour
+./dev suites redis --part flows                  three minutes
+./dev suites redis-celery --jobs 500 --faults 4  one program
 """
+
 import argparse
 import collections
 import os
@@ -43,8 +44,9 @@ def flow(name, scratch, _):
         with kind(scratch / kind.name) as servers:
             if kind is Nodes:
                 servers.put_follower_first()
-            complaints.append(flow_complaint(command, servers.ports, scratch / kind.name,
-                                             name in FRAMEWORKS))
+            complaints.append(
+                flow_complaint(command, servers.ports, scratch / kind.name, name in FRAMEWORKS)
+            )
     row(name, *("FAILED" if complaint else "passed" for complaint in complaints))
     return "\n".join(filter(None, complaints))
 
@@ -57,8 +59,16 @@ def failover(name, scratch, arguments):
         with Nodes(folder, {}) if server == "Quorate" else ReplicatedValkey(folder) as made:
             outcome = redis_failover.run(command, made, folder, arguments.jobs, arguments.faults)
         lost = outcome.lost
-        row(name, server, arguments.faults, len(outcome.acknowledged), len(lost),
-            len(outcome.stuck), len(outcome.twice), outcome.restarts)
+        row(
+            name,
+            server,
+            arguments.faults,
+            len(outcome.acknowledged),
+            len(lost),
+            len(outcome.stuck),
+            len(outcome.twice),
+            outcome.restarts,
+        )
         if server == "Quorate":
             for job, keys in sorted(outcome.stuck.items()):
                 print(f"{name}: {job} is in {', '.join(sorted(keys))}", file=sys.stderr)
@@ -71,50 +81,82 @@ def failover(name, scratch, arguments):
 def together(names, scratch, arguments):
     complaints = []
     for name, outcome in redis_together.run(names.split(), scratch, arguments.faults).items():
-        row(name, arguments.faults, outcome.acknowledged, outcome.refused, len(outcome.missing),
-            "FAILED" if outcome.complaint else "passed")
+        row(
+            name,
+            arguments.faults,
+            outcome.acknowledged,
+            outcome.refused,
+            len(outcome.missing),
+            "FAILED" if outcome.complaint else "passed",
+        )
         if outcome.complaint:
             complaints.append(f"{name}: {outcome.complaint}")
     return "\n".join(complaints)
 
 
 def tests(name, scratch, _):
-    theirs, ours = (redis_own_suites.verdicts_on(server, name, scratch)
-                    for server in ("Redis", "Quorate"))
+    theirs, ours = (
+        redis_own_suites.verdicts_on(server, name, scratch) for server in ("Redis", "Quorate")
+    )
     different = {test for test in theirs.keys() | ours.keys() if theirs.get(test) != ours.get(test)}
     unexplained = sorted(different - redis_own_suites.explained(name))
     passed = [list(verdicts.values()).count("passed") for verdicts in (theirs, ours)]
     row(name, len(theirs), *passed, len(different) - len(unexplained), len(unexplained))
     if passed[0] == 0:
         return "no test passes on Redis"
-    return "\n".join(f"{test}: {theirs.get(test)} on Redis, {ours.get(test)} on Quorate"
-                     for test in unexplained)
+    return "\n".join(
+        f"{test}: {theirs.get(test)} on Redis, {ours.get(test)} on Quorate" for test in unexplained
+    )
 
 
 # `run` prints the rows of a program, and returns the problem or "".
 Part = collections.namedtuple("Part", "run programs columns")
 PARTS = {
     "flows": Part(flow, PROGRAMS, ["flow on Redis", "on Quorate"]),
-    "failover": Part(failover, FRAMEWORKS, ["server", "faults", "acknowledged", "lost",
-                                            "stored but not run", "ran twice", "worker restarts"]),
-    "together": Part(together, redis_together.APPLICATIONS,
-                     ["kills", "acknowledged", "refused", "missing", "verdict"]),
-    "tests": Part(tests, redis_own_suites.SUITES, ["tests", "pass on Redis", "on Quorate",
-                                                   "explained differences", "unexplained"]),
+    "failover": Part(
+        failover,
+        FRAMEWORKS,
+        [
+            "server",
+            "faults",
+            "acknowledged",
+            "lost",
+            "stored but not run",
+            "ran twice",
+            "worker restarts",
+        ],
+    ),
+    "together": Part(
+        together,
+        redis_together.APPLICATIONS,
+        ["kills", "acknowledged", "refused", "missing", "verdict"],
+    ),
+    "tests": Part(
+        tests,
+        redis_own_suites.SUITES,
+        ["tests", "pass on Redis", "on Quorate", "explained differences", "unexplained"],
+    ),
 }
 
 
 def parse():
-    parser = argparse.ArgumentParser(prog="./dev suites", description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev suites",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     programs = {**PROGRAMS, **STORES, **redis_own_suites.SUITES}
     names = ["redis", *(f"redis-{name}" for name in programs)]
     parser.add_argument("names", nargs="+", choices=names, metavar="NAME", help=", ".join(names))
     parser.add_argument("--part", action="append", choices=PARTS, help="only this part")
     parser.add_argument("--jobs", type=int, default=10_000, help="of a failover run (10,000)")
     parser.add_argument("--faults", type=int, default=20, help="of a run with faults (20)")
-    parser.add_argument("--server", action="append", choices=["Quorate", "Valkey"],
-                        help="the failover run on only this one")
+    parser.add_argument(
+        "--server",
+        action="append",
+        choices=["Quorate", "Valkey"],
+        help="the failover run on only this one",
+    )
     arguments = parser.parse_args()
     if not 0 < arguments.faults <= arguments.jobs:
         parser.error("there must be at least one fault, and one job for each")
@@ -139,8 +181,9 @@ def main():
                 complaint = repr(error)
             if complaint:
                 label = "redis" if part.run is together else f"redis-{name}"
-                failures.append(f"\nFAILED {label} --part {title}\n{complaint}\n"
-                                f"the logs are kept in {scratch}")
+                failures.append(
+                    f"\nFAILED {label} --part {title}\n{complaint}\nthe logs are kept in {scratch}"
+                )
             else:
                 shutil.rmtree(scratch)
     print("\n".join(failures))

@@ -5,6 +5,7 @@ The tests come from Debian's source package of Redis 7.0, or from a source tree 
 must pass, or be listed with a reason in redis_tcl_differences*.txt. Listed tests are skipped,
 because some of them would hang, and count as not passed.
 """
+
 import argparse
 import os
 import pathlib
@@ -39,9 +40,18 @@ def fetch_tests():
         for source in [*etc.glob("sources.list"), *etc.glob("sources.list.d/*")]:
             text = re.sub(r"^(Types: |)deb\b(?!-)", r"\1deb-src", source.read_text(), flags=re.M)
             (place / "sources" / source.name).write_text(text.replace(suite, "bookworm"))
-        apt = ["apt-get", "-qq", "-o", "Dir::Etc::sourcelist=/dev/null",
-               "-o", f"Dir::Etc::sourceparts={place}/sources",
-               "-o", f"Dir::State::lists={place}/lists", "-o", f"Dir::Cache={place}"]
+        apt = [
+            "apt-get",
+            "-qq",
+            "-o",
+            "Dir::Etc::sourcelist=/dev/null",
+            "-o",
+            f"Dir::Etc::sourceparts={place}/sources",
+            "-o",
+            f"Dir::State::lists={place}/lists",
+            "-o",
+            f"Dir::Cache={place}",
+        ]
         subprocess.run([*apt, "update"], cwd=place, check=True)
         subprocess.run([*apt, "source", "redis"], cwd=place, check=True)
     return next(place.glob("redis-7*/tests")).parent
@@ -49,8 +59,9 @@ def fetch_tests():
 
 def known_differences(version):
     """Returns the names of the tests. In the files, they are indented below their reason."""
-    lines = "".join((HERE / f"redis_tcl_differences{suffix}.txt").read_text()
-                    for suffix in ("", f"_{version}")).splitlines()
+    lines = "".join(
+        (HERE / f"redis_tcl_differences{suffix}.txt").read_text() for suffix in ("", f"_{version}")
+    ).splitlines()
     return [line.strip() for line in lines if line.startswith("  ")]
 
 
@@ -61,12 +72,34 @@ def run_unit(source, unit, port, skipped):
         skipfile.write("".join(name + "\n" for name in skipped))
         skipfile.flush()
         done = subprocess.run(
-            ["tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(port),
-             "--baseport", str(base_port), "--ignore-encoding", "--ignore-digest", "--durable",
-             "--tags", LEFT_OUT, "--skipfile", skipfile.name, "--single", f"unit/{unit}",
-             "--timeout", str(SECONDS_WITHOUT_PROGRESS)],
-            cwd=source, capture_output=True, text=True, errors="replace", check=False,
-            env={**os.environ, "TERM": "dumb"})
+            [
+                "tclsh",
+                "tests/test_helper.tcl",
+                "--host",
+                "127.0.0.1",
+                "--port",
+                str(port),
+                "--baseport",
+                str(base_port),
+                "--ignore-encoding",
+                "--ignore-digest",
+                "--durable",
+                "--tags",
+                LEFT_OUT,
+                "--skipfile",
+                skipfile.name,
+                "--single",
+                f"unit/{unit}",
+                "--timeout",
+                str(SECONDS_WITHOUT_PROGRESS),
+            ],
+            cwd=source,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            check=False,
+            env={**os.environ, "TERM": "dumb"},
+        )
     output = done.stdout.partition("The End")[0]
     failures = re.findall(r"^\[(?:err|exception|TIMEOUT)\]: (.*\n.*)", output, re.M)
     if not re.search(r"^\[1/1 done\]", output, re.M):
@@ -83,16 +116,20 @@ def main():
     source = arguments.source or fetch_tests()
     skipped = [] if arguments.all else known_differences("7_4" if arguments.source else "7_0")
     passed = listed = failed = 0
-    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder, \
-            Cluster(folder, settings=SETTINGS) as cluster:
+    with (
+        tempfile.TemporaryDirectory(dir="/dev/shm") as folder,
+        Cluster(folder, settings=SETTINGS) as cluster,
+    ):
         cluster.start().wait_settled()
         for number, unit in enumerate(arguments.units or UNITS):
             node = cluster.nodes[1 + number % 3]  # alternate between leader and followers
             if unit == "tracking":  # it tolerates no late or spurious invalidation
                 node = cluster.leader(1)
             ok, known, failures = run_unit(source, unit, node.resp, skipped)
-            print(f"{unit:22}{ok:5} passed {known:4} known differences {len(failures):4} failed",
-                  flush=True)
+            print(
+                f"{unit:22}{ok:5} passed {known:4} known differences {len(failures):4} failed",
+                flush=True,
+            )
             for text in failures:
                 print(f"FAILED {unit}: {text[:700]}", flush=True)
             passed, listed, failed = passed + ok, listed + known, failed + len(failures)

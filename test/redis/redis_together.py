@@ -3,6 +3,7 @@
 
 Each application gets only a URL of the load balancer with its own user, and the CA's certificate.
 """
+
 import collections
 import contextlib
 import math
@@ -12,8 +13,10 @@ from redis_failover import FAULT_SECONDS, Producer, drain
 from redis_flows import FLOW_WITHIN, FRAMEWORKS, STORES, Program
 from redis_servers import BalancedNodes, wait
 
-APPLICATIONS = {**STORES, **{name: FRAMEWORKS[name]
-                             for name in ("sidekiq", "bullmq", "celery", "asynq", "huey")}}
+APPLICATIONS = {
+    **STORES,
+    **{name: FRAMEWORKS[name] for name in ("sidekiq", "bullmq", "celery", "asynq", "huey")},
+}
 CACHE, CACHE_BYTES = "django-cache", 1 << 20
 ITEMS_PER_SECOND = 2
 ITEMS_BETWEEN_KILLS = 3  # at least, for each application
@@ -24,16 +27,23 @@ Outcome = collections.namedtuple("Outcome", "acknowledged refused missing compla
 def declaration(name):
     quota = f'bytes_max = {CACHE_BYTES}\neviction = "allkeys-lru"\n' if name == CACHE else ""
     role = "admin" if name == "spring-session" else "writer"  # it runs CONFIG SET
-    return (f'[keyspace.{name}]\n{quota}[user.{name}]\npassword = "{name}-password"\n'
-            f'keyspace = "{name}"\ngrants = ["{role}"]\n')
+    return (
+        f'[keyspace.{name}]\n{quota}[user.{name}]\npassword = "{name}-password"\n'
+        f'keyspace = "{name}"\ngrants = ["{role}"]\n'
+    )
 
 
 class Application(Program):
     def __init__(self, name, command, nodes, directory):
         directory.mkdir()
         # The load must not starve the nodes, which normally have their own machines.
-        super().__init__(["nice", *command], directory, URL=nodes.url(name, f"{name}-password"),
-                         SSL_CERT_FILE=nodes.authority, NODE_EXTRA_CA_CERTS=nodes.authority)
+        super().__init__(
+            ["nice", *command],
+            directory,
+            URL=nodes.url(name, f"{name}-password"),
+            SSL_CERT_FILE=nodes.authority,
+            NODE_EXTRA_CA_CERTS=nodes.authority,
+        )
         self.name, self.ports = name, [nodes.port]
         self.client = nodes.connect(name, f"{name}-password")
         if name in FRAMEWORKS:
@@ -46,6 +56,7 @@ class Application(Program):
         def has_stored():
             assert self.producer.process.poll() is None, f"{self.name} has exited{self.logs()}"
             return len(self.producer.acknowledged) >= count
+
         wait(has_stored, f"{self.name} makes no progress", FLOW_WITHIN)
 
     def check(self):
@@ -67,8 +78,10 @@ class Application(Program):
 def run(names, directory, kills):
     """Returns the Outcome of each application."""
     commands = {name: APPLICATIONS[name]() for name in names}
-    with BalancedNodes(directory, "".join(map(declaration, names))) as nodes, \
-            contextlib.ExitStack() as stack:
+    with (
+        BalancedNodes(directory, "".join(map(declaration, names))) as nodes,
+        contextlib.ExitStack() as stack,
+    ):
         running = []
         for name, command in commands.items():
             running.append(stack.enter_context(Application(name, command, nodes, directory / name)))

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Clients of a standalone Redis work on a default cluster, without a {tag} in their keys."""
+
 import asyncio
 
 import aiocache
@@ -16,8 +17,10 @@ from redis_random import parsed, run_all
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("plain") / "cluster",
-                 settings={**STEADY, "cluster.groups": 12, "cluster.partitions": 1}) as made:
+    with Cluster(
+        tmp_path_factory.mktemp("plain") / "cluster",
+        settings={**STEADY, "cluster.groups": 12, "cluster.partitions": 1},
+    ) as made:
         yield made.start().wait_settled()
 
 
@@ -41,10 +44,18 @@ def test_a_pipeline_of_redis_py_is_one_transaction(port):
 
 
 def test_a_blocked_consumer_claims_an_entry_once_it_is_idle_enough(port):
-    *_, reply = run_all(port, [line.split() for line in (
-        b"XGROUP CREATE jobs g 0 MKSTREAM", b"XADD jobs 1-1 f v",
-        b"XREADGROUP GROUP g crashed CLAIM 300 STREAMS jobs >",
-        b"XREADGROUP GROUP g rescuer CLAIM 300 BLOCK 0 STREAMS jobs >")])
+    *_, reply = run_all(
+        port,
+        [
+            line.split()
+            for line in (
+                b"XGROUP CREATE jobs g 0 MKSTREAM",
+                b"XADD jobs 1-1 f v",
+                b"XREADGROUP GROUP g crashed CLAIM 300 STREAMS jobs >",
+                b"XREADGROUP GROUP g rescuer CLAIM 300 BLOCK 0 STREAMS jobs >",
+            )
+        ],
+    )
     [[_, [[entry, _, idle, deliveries]]]] = parsed(reply)
     assert (entry, deliveries) == (b"1-1", 1) and idle >= 300
 
@@ -53,6 +64,7 @@ def test_xreadgroup_and_flushall_need_few_log_entries(shared, port):
     def entries_of(action):
         def applied():
             return next(row["applied"] for row in leader.status()["groups"] if row["id"] == 1)
+
         leader = shared.leader()
         before = applied()
         action()
@@ -66,8 +78,12 @@ def test_xreadgroup_and_flushall_need_few_log_entries(shared, port):
         pipe.xreadgroup("group", "reader", {"events": ">"}, count=1)
     assert 0 < entries_of(pipe.execute) < 10
     assert client.xpending("events", "group")["pending"] == 40
-    assert entries_of(lambda: [client.xreadgroup("group", "reader", {"events": ">"})
-                               for _ in range(40)]) < 10
+    assert (
+        entries_of(
+            lambda: [client.xreadgroup("group", "reader", {"events": ">"}) for _ in range(40)]
+        )
+        < 10
+    )
     assert entries_of(client.flushall) < 10
 
 
@@ -75,10 +91,12 @@ def test_xreadgroup_and_flushall_need_few_log_entries(shared, port):
 def test_django_caches_many_keys_at_once(port):
     import django  # only the soak installs it
     from django.conf import settings
+
     if not settings.configured:
         settings.configure(CACHES={"default": {}})
         django.setup()
     from django.core.cache.backends.redis import RedisCache
+
     cache = RedisCache(f"redis://127.0.0.1:{port}", {})
     assert cache.set_many({"a": 1, "b": "two", "c": [3]}, timeout=60) == []
     assert cache.get_many(["a", "b", "c", "d"]) == {"a": 1, "b": "two", "c": [3]}
@@ -88,8 +106,10 @@ def test_django_caches_many_keys_at_once(port):
 
 def test_flask_caching_clears_its_prefix(port):
     app = flask.Flask("shop")
-    cache = flask_caching.Cache(app, config={
-        "CACHE_TYPE": "RedisCache", "CACHE_REDIS_PORT": port, "CACHE_KEY_PREFIX": "shop:"})
+    cache = flask_caching.Cache(
+        app,
+        config={"CACHE_TYPE": "RedisCache", "CACHE_REDIS_PORT": port, "CACHE_KEY_PREFIX": "shop:"},
+    )
     with app.app_context():
         assert cache.set_many({"a": 1, "b": 2}) and cache.get_many("a", "b") == [1, 2]
         assert cache.clear() and cache.get_many("a", "b") == [None, None]
@@ -100,6 +120,7 @@ def test_aiocache_and_dogpile_can_get_many_keys_at_once(port):
         async with aiocache.RedisCache(endpoint="127.0.0.1", port=port) as cache:
             await cache.multi_set([("a", "1"), ("b", "2")])
             return await cache.multi_get(["a", "b", "c"])
+
     assert asyncio.run(go()) == ["1", "2", None]
     region = make_region().configure("dogpile.cache.redis", arguments={"port": port})
     region.set_multi({"x": 1, "y": 2})

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs Redis's own tools and redis-py against a cluster, also while nodes are killed."""
+
 import socket
 import subprocess
 import threading
@@ -36,15 +37,23 @@ def plain(node, **more):
 
 def clustered(cluster, **more):
     nodes = [redis.cluster.ClusterNode("127.0.0.1", n.resp) for n in cluster.running()]
-    return redis.cluster.RedisCluster(startup_nodes=nodes, decode_responses=True,
-                                      socket_timeout=20, **more)
+    return redis.cluster.RedisCluster(
+        startup_nodes=nodes, decode_responses=True, socket_timeout=20, **more
+    )
 
 
 # ---- redis-cli and redis-benchmark --------------------------------------------------------------
 
+
 def cli(node, *words, stdin=None):
-    done = subprocess.run(["redis-cli", "-p", str(node.resp), *words], input=stdin, text=True,
-                          capture_output=True, timeout=60, check=False)
+    done = subprocess.run(
+        ["redis-cli", "-p", str(node.resp), *words],
+        input=stdin,
+        text=True,
+        capture_output=True,
+        timeout=60,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -60,11 +69,19 @@ def test_redis_cli_works_unchanged(node, shared):
     assert cli(node, "-3", "--json", "mget", "k", "k") == '["v","v"]\n'
     assert "unknown command 'lshove'" in cli(node, "lshove", "l", "1")
     assert cli(node, stdin="multi\nincr n\nincr n\nexec\n").split() == [
-        "OK", "QUEUED", "QUEUED", "1", "2"]
+        "OK",
+        "QUEUED",
+        "QUEUED",
+        "1",
+        "2",
+    ]
     for number in range(30):
         cli(node, "set", f"many:{number}", "x") if number % 10 == 0 else None
     assert sorted(cli(node, "--scan", "--pattern", "many:*").split()) == [
-        "many:0", "many:10", "many:20"]
+        "many:0",
+        "many:10",
+        "many:20",
+    ]
     assert cli(node, "-c", "set", "elsewhere", "1") == "OK\n"
     assert "All 16384 slots covered" in cli(node, "--cluster", "check", f"127.0.0.1:{node.resp}")
 
@@ -85,7 +102,7 @@ def test_a_pipeline_gives_correct_replies_through_any_node(shared):
             pipe.set(key, n).incrby(key, n).expire(key, 1000).append(key, "x").incr(key).get(key)
         said = pipe.execute(raise_on_error=False)
         for n in range(600):
-            *done, refused, value = said[6 * n:6 * n + 6]
+            *done, refused, value = said[6 * n : 6 * n + 6]
             assert done == [True, 2 * n, True, len(f"{2 * n}x")] and value == f"{2 * n}x", n
             assert "not an integer" in str(refused)
         # Quoted inline arguments are unescaped into temporary buffers, which must not dangle.
@@ -112,20 +129,30 @@ def test_a_node_survives_connections_that_are_killed_during_exec(node):
 
 
 # The keys of an MSET must be in one group, so the tool must add cluster hash tags to its keys.
-@pytest.mark.parametrize("more", [["-t", "ping,set,get,incr", "-r", "1000"],
-                                  ["-t", "set,get", "-P", "16", "-r", "1000"],
-                                  ["-t", "set,get,mset", "-3"],
-                                  ["-t", "set,get,mset", "-r", "1000", "--cluster"]],
-                         ids=["plain", "pipeline", "resp3", "cluster"])
+@pytest.mark.parametrize(
+    "more",
+    [
+        ["-t", "ping,set,get,incr", "-r", "1000"],
+        ["-t", "set,get", "-P", "16", "-r", "1000"],
+        ["-t", "set,get,mset", "-3"],
+        ["-t", "set,get,mset", "-r", "1000", "--cluster"],
+    ],
+    ids=["plain", "pipeline", "resp3", "cluster"],
+)
 def test_redis_benchmark_works_unchanged(node, more):
     done = subprocess.run(
         ["redis-benchmark", "-p", str(node.resp), "-n", "2000", "-c", "20", "-q", *more],
-        text=True, capture_output=True, timeout=60, check=False)
+        text=True,
+        capture_output=True,
+        timeout=60,
+        check=False,
+    )
     assert done.returncode == 0 and "rror" not in done.stdout + done.stderr, done
     assert "requests per second" in done.stdout
 
 
 # ---- redis-py -----------------------------------------------------------------------------------
+
 
 @pytest.fixture(params=[2, 3], ids=["resp2", "resp3"])
 def client(node, request):
@@ -151,7 +178,7 @@ def test_redis_py_string_commands_work(client):
 def test_redis_py_key_and_expiry_commands_work(client):
     begun = time.monotonic()
     client.set("k", "v", px=60_000)
-    ttl = client.ttl("k")   # rounded
+    ttl = client.ttl("k")  # rounded
     assert 59 - (time.monotonic() - begun) <= ttl <= 60 and 0 < client.pttl("k") <= 60_000
     assert client.expire("k", 100, gt=True) and not client.expire("k", 50, gt=True)
     assert client.persist("k") and client.ttl("k") == -1 and client.ttl("none") == -2
@@ -229,14 +256,19 @@ def test_the_redis_py_cluster_client_works(node, shared):
 def forwarded(cluster):
     name = "quorate_node_forwarded_total "
     texts = [node.client().get("/metrics").body.decode() for node in cluster.running()]
-    return sum(int(line.split()[1]) for text in texts for line in text.splitlines()
-               if line.startswith(name))
+    return sum(
+        int(line.split()[1])
+        for text in texts
+        for line in text.splitlines()
+        if line.startswith(name)
+    )
 
 
 def test_the_slot_map_names_the_serving_nodes(tmp_path):
     """Checks the ends of every slot range too, because 12 groups divide the slots unevenly."""
-    with Cluster(tmp_path / "uneven", settings={**STEADY, "cluster.groups": 12,
-                                                "cluster.partitions": 12}) as cluster:
+    with Cluster(
+        tmp_path / "uneven", settings={**STEADY, "cluster.groups": 12, "cluster.partitions": 12}
+    ) as cluster:
         cluster.start().wait_settled()
         keys = {}
         for number in range(200_000):
@@ -257,6 +289,7 @@ def test_the_slot_map_names_the_serving_nodes(tmp_path):
 
 
 # ---- while nodes are killed ---------------------------------------------------------------------
+
 
 class Counters:
     """Threads that increment their own keys. Acknowledged increments must count; others may."""
@@ -288,13 +321,13 @@ class Counters:
                     client.incr(f"counter:{number}")
                     self.answered[number] += 1
                 except redis.exceptions.ClusterDownError:
-                    time.sleep(0.01)   # nothing was done
+                    time.sleep(0.01)  # nothing was done
                 except redis.ResponseError as error:
                     if str(error).startswith("UNKNOWN"):
                         self.unknown[number] += 1
-                    elif not str(error).startswith(("BUSY", "TIMEOUT")):   # also not executed
+                    elif not str(error).startswith(("BUSY", "TIMEOUT")):  # also not executed
                         self.unexpected.append(str(error))
-                except (redis.RedisError, redis.exceptions.RedisClusterException):
+                except redis.RedisError, redis.exceptions.RedisClusterException:
                     self.unknown[number] += 1
                     time.sleep(0.05)
 
@@ -317,16 +350,18 @@ def leader_besides(cluster, survivor):
     found = []
 
     def look():
-        found.extend(n for n in (cluster.leader(g) for g in range(1, GROUPS + 1))
-                     if n is not survivor)
+        found.extend(
+            n for n in (cluster.leader(g) for g in range(1, GROUPS + 1)) if n is not survivor
+        )
         return "" if found else "one node leads every group"
+
     cluster.wait(look)
     return found[0]
 
 
 @pytest.mark.parametrize("kind", ["plain", "cluster"])
 def test_counters_stay_correct_while_leaders_are_killed(cluster, rounds, kind):
-    never = Retry(ConstantBackoff(0), 0)   # automatic retries could count an INCR twice
+    never = Retry(ConstantBackoff(0), 0)  # automatic retries could count an INCR twice
     survivor = cluster.nodes[1]
 
     def connect():
@@ -350,6 +385,7 @@ def test_counters_stay_correct_while_leaders_are_killed(cluster, rounds, kind):
 
 # ---- while leaders move -------------------------------------------------------------------------
 
+
 @pytest.mark.parametrize("kind", ["plain", "cluster"])
 def test_planned_moves_of_leaders_are_not_seen_by_clients(steady, rounds, kind):
     """Each command succeeds, exactly once and in the order of its connection."""
@@ -366,8 +402,13 @@ def test_planned_moves_of_leaders_are_not_seen_by_clients(steady, rounds, kind):
     for turn in range(rounds(40, quick=8)):
         cluster.wait(lambda group=1 + turn % GROUPS: move(cluster, group))
         time.sleep(0.05)
-    cluster.wait(lambda: "" if min(w.done for w in writers) > 50 or any(w.error for w in writers)
-                 else "they hardly write")
+    cluster.wait(
+        lambda: (
+            ""
+            if min(w.done for w in writers) > 50 or any(w.error for w in writers)
+            else "they hardly write"
+        )
+    )
     for writer in writers:
         writer.stop()
     assert [w.error for w in writers] == [None] * len(writers)
@@ -396,7 +437,7 @@ class Orderly(threading.Thread):
             with self.connect() as client:
                 while not self._ends.is_set():
                     self._write(client)
-        except Exception as error:   # any error that a client sees fails the test
+        except Exception as error:  # any error that a client sees fails the test
             self.error = repr(error)
 
     def _write(self, client):

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Several applications share a cluster, each in its home keyspace, and the operator's commands
 respect those keyspaces."""
+
 import itertools
 import math
 import pathlib
@@ -37,34 +38,55 @@ notify_keyspace_events = "KEA"
 password = "old"
 keyspace = "shop"
 grants = ["admin"]
-""" + "".join(f"""
+""" + "".join(
+    f"""
 [user.{name}]
 password = "{name}-password"
 keyspace = "{name}"
 grants = ["{role}"]
-""" for name, role in (("cache", "writer"), ("jobs", "writer"), ("shop", "admin")))
+"""
+    for name, role in (("cache", "writer"), ("jobs", "writer"), ("shop", "admin"))
+)
 
 
 def guarded(directory, declarations, count):
-    return Cluster(directory / "cluster", count, {
-        **STEADY, "cluster.groups": 1, "cluster.partitions": 1, "access.control": True,
-        "access.root_token_file": private(directory / "root.token", TOKEN),
-        "declarations": private(directory / "declarations.conf", declarations)})
+    return Cluster(
+        directory / "cluster",
+        count,
+        {
+            **STEADY,
+            "cluster.groups": 1,
+            "cluster.partitions": 1,
+            "access.control": True,
+            "access.root_token_file": private(directory / "root.token", TOKEN),
+            "declarations": private(directory / "declarations.conf", declarations),
+        },
+    )
 
 
 def start(cluster):
     before = {node: node.log_text().count(" declared ") for node in cluster.nodes.values()}
     for node in before:
         node.start()
-    cluster.wait(lambda: "" if all(node.log_text().count(" declared ") > count
-                                   for node, count in before.items()) else "not declared", 120)
+    cluster.wait(
+        lambda: (
+            ""
+            if all(node.log_text().count(" declared ") > count for node, count in before.items())
+            else "not declared"
+        ),
+        120,
+    )
     assert not any("refused=1" in node.log_text() for node in before)
     return cluster
 
 
 def quorate(cluster, *words):
-    done = subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{cluster.nodes[1].http}",
-                           "--token", TOKEN], capture_output=True, text=True, timeout=120)
+    done = subprocess.run(
+        [BINARY, *words, "--node", f"127.0.0.1:{cluster.nodes[1].http}", "--token", TOKEN],
+        capture_output=True,
+        text=True,
+        timeout=120,
+    )
     assert done.returncode == 0, done
     return done.stdout
 
@@ -83,6 +105,7 @@ def log_in(shared):
         login = f"auth {TOKEN}" if user == "root" else f"auth {user} {user}-password"
         links.append(Link(shared.nodes[node], login, *commands))
         return links[-1]
+
     for name in ("root", "cache", "jobs", "shop"):
         connect(name, "flushall")
     yield connect
@@ -97,6 +120,7 @@ def is_silent(link):
 
 # ---- home keyspaces ------------------------------------------------------------------------------
 
+
 def test_a_url_selects_a_keyspace_with_sixteen_databases(shared, log_in):
     for name in ("jobs", "shop"):
         for db in range(16):
@@ -108,8 +132,10 @@ def test_a_url_selects_a_keyspace_with_sixteen_databases(shared, log_in):
     assert jobs.ask("""eval "redis.call('select', 3) return redis.call('get', 'k')" 0""") == "jobs3"
     assert jobs.ask("copy k copied db 2") == 1 and jobs.ask("move k 2") == 0
     assert quorate(shared, "kv", "get", "copied", "--keyspace", "jobs:db2") == "jobs15"
-    assert quorate(shared, "kv", "export", "--keyspace", "jobs", "--format", "resp").count(
-        "SELECT") == 15
+    assert (
+        quorate(shared, "kv", "export", "--keyspace", "jobs", "--format", "resp").count("SELECT")
+        == 15
+    )
     assert jobs.ask("flushall") == "OK" and "keys=" not in jobs.ask("info keyspace")
     assert log_in("shop").ask("info keyspace").count("keys=1,") == 16
     assert "keys=" not in log_in("root").ask("info keyspace")
@@ -120,8 +146,13 @@ def test_a_token_or_a_legacy_password_selects_its_own_keyspace(shared, log_in):
     log_in("jobs", "set k jobs")
     log_in("shop", "set k shop")
     link = Link(shared.nodes[1])
-    for secret, value in ((token.strip(), "jobs"), ("old", "shop"), (TOKEN, None),
-                          ("default old", "shop"), (f"default {token.strip()}", "jobs")):
+    for secret, value in (
+        (token.strip(), "jobs"),
+        ("old", "shop"),
+        (TOKEN, None),
+        ("default old", "shop"),
+        (f"default {token.strip()}", "jobs"),
+    ):
         assert [link.ask(f"auth {secret}"), link.ask("get k")] == ["OK", value], secret
     assert link.ask("auth wrong").startswith("-WRONGPASS") and link.ask("get k") == "jobs"
     lost = quorate(shared, "token", "create", "lost", "--grant", "reader", "--keyspace", "none")
@@ -135,8 +166,13 @@ def test_a_cache_keyspace_evicts_its_own_keys_and_never_those_of_another(shared,
     for db in (0, 7):
         cache.ask(f"select {db}")
         cache.ask("mset " + " ".join(f"page{number} 1" for number in range(500)))
-    shared.wait(lambda: "" if sum(map(int, re.findall(
-        r"keys=(\d+)", cache.ask("info keyspace")))) == 200 else "it has not evicted")
+    shared.wait(
+        lambda: (
+            ""
+            if sum(map(int, re.findall(r"keys=(\d+)", cache.ask("info keyspace")))) == 200
+            else "it has not evicted"
+        )
+    )
     assert jobs.ask("dbsize") == 500
     assert cache.ask("config get maxmemory-policy")[1] == "allkeys-lfu"
     assert jobs.ask("config get maxmemory-policy")[1] == "noeviction"
@@ -144,15 +180,45 @@ def test_a_cache_keyspace_evicts_its_own_keys_and_never_those_of_another(shared,
 
 def test_no_command_reads_or_changes_another_keyspace(shared, log_in):
     """Sends every command of the table, with the names of the other keyspace's keys."""
-    victims = [log_in("jobs", f"select {db}", "set secret treasure", "rpush list treasure",
-                      "hset hash treasure treasure") for db in (0, 1)]
+    victims = [
+        log_in(
+            "jobs",
+            f"select {db}",
+            "set secret treasure",
+            "rpush list treasure",
+            "hset hash treasure treasure",
+        )
+        for db in (0, 1)
+    ]
     listener = log_in("jobs", "psubscribe *")
     root = redis.Redis(port=shared.nodes[1].resp, password=TOKEN, protocol=2)
     names = [name.decode().replace("|", " ") for name in root.command_list()]
-    waits = ("monitor", "quit", "reset", "client reply", "subscribe", "psubscribe", "ssubscribe",
-             "multi", "kv.watch", "kv.use")
-    tails = ["", "*", "0", "secret", "list 0 -1", "list 0.01", "hash", "secret list", "secret 1",
-             "1 secret", "hash 0", "jobs secret"]
+    waits = (
+        "monitor",
+        "quit",
+        "reset",
+        "client reply",
+        "subscribe",
+        "psubscribe",
+        "ssubscribe",
+        "multi",
+        "kv.watch",
+        "kv.use",
+    )
+    tails = [
+        "",
+        "*",
+        "0",
+        "secret",
+        "list 0 -1",
+        "list 0.01",
+        "hash",
+        "secret list",
+        "secret 1",
+        "1 secret",
+        "hash 0",
+        "jobs secret",
+    ]
     for first in ((), ("kv.use jobs",), ("kv.use jobs:db1",), ("kv.use default",)):
         link = log_in("shop", *first)
         for name in (name for name in names if name not in waits):
@@ -169,8 +235,10 @@ def test_no_command_reads_or_changes_another_keyspace(shared, log_in):
 def test_scripts_and_functions_stay_in_their_keyspace(log_in):
     jobs, shop = log_in("jobs", "set secret treasure"), log_in("shop")
     sha = jobs.ask("""script load "return 1" """)
-    jobs.ask("""function load replace "#!lua name=own\\n"""
-             """redis.register_function('f', function() return 1 end)" """)
+    jobs.ask(
+        """function load replace "#!lua name=own\\n"""
+        """redis.register_function('f', function() return 1 end)" """
+    )
     assert shop.ask(f"script exists {sha}") == [0] and shop.ask("function list") == []
     assert shop.ask("script flush") == shop.ask("function flush") == "OK"
     assert jobs.ask(f"evalsha {sha} 0") == jobs.ask("fcall f 0") == 1
@@ -190,10 +258,14 @@ def test_messages_notifications_invalidations_and_pops_stay_in_their_keyspace(lo
     def listeners(user):
         popper = log_in(user, "select 1", node=2)
         popper.send("blpop queue 0")
-        return (log_in(user, "subscribe news"), log_in(user, "ssubscribe news"),
-                log_in(user, "psubscribe __keyspace@1__:key"),
-                log_in(user, "hello 3", "client tracking on bcast prefix key"),
-                log_in(user, "hello 3", "client tracking on", "select 1", "get key"), popper)
+        return (
+            log_in(user, "subscribe news"),
+            log_in(user, "ssubscribe news"),
+            log_in(user, "psubscribe __keyspace@1__:key"),
+            log_in(user, "hello 3", "client tracking on bcast prefix key"),
+            log_in(user, "hello 3", "client tracking on", "select 1", "get key"),
+            popper,
+        )
 
     def act(user, value):
         writer = log_in(user, "select 1")
@@ -202,6 +274,7 @@ def test_messages_notifications_invalidations_and_pops_stay_in_their_keyspace(lo
 
     def expect(links, value):
         assert [link.read()[-1] for link in links] == [value, value, "set", ["key"], ["key"], value]
+
     ours, theirs = listeners("shop"), listeners("jobs")
     act("jobs", "theirs")
     expect(theirs, "theirs")
@@ -209,12 +282,22 @@ def test_messages_notifications_invalidations_and_pops_stay_in_their_keyspace(lo
     act("shop", "ours")
     expect(ours, "ours")
     intruder = log_in("shop", "kv.use jobs")
-    for command in ("subscribe news", "psubscribe *", "publish news a", "pubsub channels",
-                    "blpop queue 1", "kv.watch", "monitor", "slowlog get", "config get pops"):
+    for command in (
+        "subscribe news",
+        "psubscribe *",
+        "publish news a",
+        "pubsub channels",
+        "blpop queue 1",
+        "kv.watch",
+        "monitor",
+        "slowlog get",
+        "config get pops",
+    ):
         assert intruder.ask(command).startswith("-NOPERM"), command
 
 
 # ---- the declaration file ------------------------------------------------------------------------
+
 
 def test_declared_keyspaces_and_users_follow_the_configuration_file(tmp_path):
     page = (ROOT / "docs/reference/redis-applications.md").read_text()
@@ -238,34 +321,52 @@ def test_declared_keyspaces_and_users_follow_the_configuration_file(tmp_path):
         assert "at most 1048576" in quorate(cluster, "keyspace", "info", "cache")
 
 
-@pytest.mark.parametrize("text, error", [
-    ('[keyspace.a]\nevicton = "allkeys-lru"', "no key 'evicton'"),
-    ('[keyspace.a]\neviction = "lru"', "'eviction' must be"),
-    ('[keyspace.a]\nbytes_max = "much"', "must be a size"),
-    ("[keyspace.a]\n[keyspace.a]", "appears twice"),
-    ("[keyspace.db1]", "is a database"),
-    ("[users.a]", "a section must be"),
-    ("keys_max = 1", "must be in a section"),
-    ('[user.a]\ngrants = ["writer"]', "either 'password' or"),
-    ('[user.a]\npassword = "long enough"', "'grants' is missing"),
-    ('[user.a]\npassword = "short"\ngrants = []', "from 8 to 1024"),
-    ('[user.a]\npassword = unquoted\ngrants = []', "in quotes"),
-    ('[user.a]\npassword = "long enough"\ngrants = ["boss"]', "not a role"),
-    ('[user.a]\npassword = "long enough"\ngrants = ["admin"]\nkeyspace = ""', "must not be empty"),
-    ('[keyspace.jobs]\n[user.a]\npassword = "long enough"\ngrants = ["writer"]\nkeyspace = "job"',
-     "the keyspace is not declared"),
-    ('[user.a]\npassword_file = "/etc/passwd"\ngrants = []', "accessible to all users")])
+@pytest.mark.parametrize(
+    "text, error",
+    [
+        ('[keyspace.a]\nevicton = "allkeys-lru"', "no key 'evicton'"),
+        ('[keyspace.a]\neviction = "lru"', "'eviction' must be"),
+        ('[keyspace.a]\nbytes_max = "much"', "must be a size"),
+        ("[keyspace.a]\n[keyspace.a]", "appears twice"),
+        ("[keyspace.db1]", "is a database"),
+        ("[users.a]", "a section must be"),
+        ("keys_max = 1", "must be in a section"),
+        ('[user.a]\ngrants = ["writer"]', "either 'password' or"),
+        ('[user.a]\npassword = "long enough"', "'grants' is missing"),
+        ('[user.a]\npassword = "short"\ngrants = []', "from 8 to 1024"),
+        ("[user.a]\npassword = unquoted\ngrants = []", "in quotes"),
+        ('[user.a]\npassword = "long enough"\ngrants = ["boss"]', "not a role"),
+        (
+            '[user.a]\npassword = "long enough"\ngrants = ["admin"]\nkeyspace = ""',
+            "must not be empty",
+        ),
+        (
+            '[keyspace.jobs]\n[user.a]\npassword = "long enough"\ngrants = ["writer"]\nkeyspace = "job"',
+            "the keyspace is not declared",
+        ),
+        ('[user.a]\npassword_file = "/etc/passwd"\ngrants = []', "accessible to all users"),
+    ],
+)
 def test_a_node_refuses_to_start_with_an_invalid_declarations_file(tmp_path, text, error):
-    flags = ["--declarations", private(tmp_path / "file", text), "--data", tmp_path / "data",
-             "--access-control", "true", "--access-root-token-file",
-             private(tmp_path / "token", TOKEN)]
+    flags = [
+        "--declarations",
+        private(tmp_path / "file", text),
+        "--data",
+        tmp_path / "data",
+        "--access-control",
+        "true",
+        "--access-root-token-file",
+        private(tmp_path / "token", TOKEN),
+    ]
     for command in (["config", "check"], ["server"]):
-        done = subprocess.run([BINARY, *command, *flags], capture_output=True, text=True,
-                              timeout=60)
+        done = subprocess.run(
+            [BINARY, *command, *flags], capture_output=True, text=True, timeout=60
+        )
         assert done.returncode == 2 and error in done.stderr and "unquoted" not in done.stderr
 
 
 # ---- the operator's commands ---------------------------------------------------------------------
+
 
 def test_a_non_admin_user_can_read_config_and_lists_only_its_own_connections(log_in):
     jobs = log_in("jobs", "client setname here")
@@ -288,13 +389,19 @@ def test_the_slow_log_shows_a_keyspace_to_its_administrator(log_in):
     shop.ask("set unlogged 1")
     entries = shop.ask("slowlog get -1")
     assert [entry[3] for entry in entries] == [
-        ["(batch)", "incr n", "del n"], ["multi"], ["keys", "a*"], ["get", "a"],
-        ["set", "a", "x" * 128 + "... (2 more bytes)"]]
+        ["(batch)", "incr n", "del n"],
+        ["multi"],
+        ["keys", "a*"],
+        ["get", "a"],
+        ["set", "a", "x" * 128 + "... (2 more bytes)"],
+    ]
     assert entries[0][5] == "till" and shop.ask("slowlog get 1") == entries[:1]
     assert log_in("jobs").ask("slowlog get").startswith("-NOPERM")
     assert shop.ask("slowlog reset") == "OK" and shop.ask("slowlog len") == 0
-    assert [entry[3] for entry in root.ask("slowlog get")] == [["set", "secret", "treasure"],
-                                                               ["slowlog", "reset"]]
+    assert [entry[3] for entry in root.ask("slowlog get")] == [
+        ["set", "secret", "treasure"],
+        ["slowlog", "reset"],
+    ]
     assert root.ask("config set slowlog-max-len 0") == "OK" and root.ask("slowlog len") == 0
 
 
@@ -418,8 +525,15 @@ def test_acl_commands_manage_users_or_refuse(shared, log_in):
     assert log_in("jobs").ask("get app:a") == "1"
     for command in ("set b 1", "keys app:*", "acl list", "acl setuser ada", "acl deluser jobs"):
         assert ada.ask(command).startswith("-NOPERM"), command
-    for rules in ("ada ~more:*", "ada >password-2", "new on nopass", "new >password-1",
-                  "new on >password-1 ~a*b", "new on >password-1 +get", "new on >password-1 &a*"):
+    for rules in (
+        "ada ~more:*",
+        "ada >password-2",
+        "new on nopass",
+        "new >password-1",
+        "new on >password-1 ~a*b",
+        "new on >password-1 +get",
+        "new on >password-1 &a*",
+    ):
         assert root.ask(f"acl setuser {rules}").startswith("-ERR"), rules
     assert root.ask("acl getuser new") is None
     assert root.ask("acl setuser ada resetpass >password-2") == "OK"
@@ -441,8 +555,19 @@ def test_redis_cli_finds_the_hot_key_at_any_node(shared, log_in):
     cache.send(*["get hot"] * 500)
     assert [cache.read() for _ in range(500)] == ["1"] * 500
     for node in shared.nodes.values():
-        said = subprocess.check_output(["redis-cli", "-p", str(node.resp), "--user", "cache",
-                                        "--pass", "cache-password", "--hotkeys"], text=True)
+        said = subprocess.check_output(
+            [
+                "redis-cli",
+                "-p",
+                str(node.resp),
+                "--user",
+                "cache",
+                "--pass",
+                "cache-password",
+                "--hotkeys",
+            ],
+            text=True,
+        )
         assert re.findall(r"keyname: \W*(\w+)", said)[0] == "hot", said
     counts = [cache.ask("object freq cold") for _ in range(200)]
     assert counts[-1] <= counts[0] and cache.ask("object freq missing") is None
@@ -486,10 +611,22 @@ def test_slow_scripts_of_a_pipeline_do_not_share_their_time_limit(log_in):
 def test_info_has_the_fields_that_redis_exporter_dashboards_and_alerts_use(shared, log_in):
     client = redis.Redis(port=shared.nodes[1].resp, password=TOKEN, protocol=2)
     before = client.info()
-    assert not {"uptime_in_seconds", "connected_clients", "maxclients", "used_memory", "maxmemory",
-                "used_memory_peak_human", "total_system_memory", "keyspace_hits", "evicted_keys",
-                "keyspace_misses", "rejected_connections", "connected_slaves",
-                "rdb_last_save_time", "mem_fragmentation_ratio"} - set(before)
+    assert not {
+        "uptime_in_seconds",
+        "connected_clients",
+        "maxclients",
+        "used_memory",
+        "maxmemory",
+        "used_memory_peak_human",
+        "total_system_memory",
+        "keyspace_hits",
+        "evicted_keys",
+        "keyspace_misses",
+        "rejected_connections",
+        "connected_slaves",
+        "rdb_last_save_time",
+        "mem_fragmentation_ratio",
+    } - set(before)
     client.set("brief", "x" * 10_000, px=1)
     client.echo("x" * 20_000)
     assert log_in("root", "set text a").ask("lpop text").startswith("-WRONGTYPE")
@@ -506,19 +643,34 @@ def test_info_has_the_fields_that_redis_exporter_dashboards_and_alerts_use(share
 def test_redis_exporter_has_the_metrics_of_its_dashboard_and_alerts(shared, log_in):
     log_in("root", "set a 1", "set b 1 ex 600")
     port = free_port()
-    with subprocess.Popen(["prometheus-redis-exporter", "-redis.password", TOKEN, "-redis.addr",
-                           f"127.0.0.1:{shared.nodes[1].resp}", "-include-system-metrics",
-                           "-web.listen-address", f"127.0.0.1:{port}"]) as exporter:
+    with subprocess.Popen(
+        [
+            "prometheus-redis-exporter",
+            "-redis.password",
+            TOKEN,
+            "-redis.addr",
+            f"127.0.0.1:{shared.nodes[1].resp}",
+            "-include-system-metrics",
+            "-web.listen-address",
+            f"127.0.0.1:{port}",
+        ]
+    ) as exporter:
         try:
             with httpx.Client(transport=httpx.HTTPTransport(retries=8), timeout=60) as http:
                 text = http.get(f"http://127.0.0.1:{port}/metrics").text
         finally:
             exporter.kill()
-    assert {"redis_up 1", 'redis_exporter_last_scrape_error{err=""} 0', 'redis_db_keys{db="db0"} 2',
-            'redis_db_keys_expiring{db="db0"} 1'} <= set(text.splitlines())
-    assert not set("""uptime_in_seconds connected_clients blocked_clients config_maxclients
+    assert {
+        "redis_up 1",
+        'redis_exporter_last_scrape_error{err=""} 0',
+        'redis_db_keys{db="db0"} 2',
+        'redis_db_keys_expiring{db="db0"} 1',
+    } <= set(text.splitlines())
+    assert not set(
+        """uptime_in_seconds connected_clients blocked_clients config_maxclients
         memory_used_bytes memory_max_bytes total_system_memory_bytes mem_fragmentation_ratio
         commands_total commands_processed_total commands_duration_seconds_total keyspace_hits_total
         keyspace_misses_total net_input_bytes_total net_output_bytes_total expired_keys_total
         evicted_keys_total rejected_connections_total connected_slaves instance_info slowlog_length
-        rdb_last_save_timestamp_seconds""".split()) - set(re.findall(r"^redis_(\w+)", text, re.M))
+        rdb_last_save_timestamp_seconds""".split()
+    ) - set(re.findall(r"^redis_(\w+)", text, re.M))

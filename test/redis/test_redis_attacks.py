@@ -5,6 +5,7 @@ The words of an example are repeated up to the limits of a request, or replaced 
 This finds work that the connection does without yielding. test/fuzz/attacks_test.cc attacks the
 state machine in the same way, with large keys. All times are the processor time of the node's
 event loop, so other programs on the machine hardly affect them."""
+
 import concurrent.futures
 import contextlib
 import dataclasses
@@ -19,8 +20,14 @@ import threading
 import pytest
 
 from cluster import IS_SANITIZED, STEADY, Cluster
-from redis_attacks import (BLOCKED_SECONDS_MAX, EXTRA_BYTES_MAX, SECONDS_MAX,
-                           examples_of_all_commands, expand, longest_block)
+from redis_attacks import (
+    BLOCKED_SECONDS_MAX,
+    EXTRA_BYTES_MAX,
+    SECONDS_MAX,
+    examples_of_all_commands,
+    expand,
+    longest_block,
+)
 from redis_random import Connection, encoded
 from usage import loop_seconds, most_resident, resident
 
@@ -54,8 +61,9 @@ class Attack:
         return encoded([[b"multi"]]) + request * copies + encoded([[b"exec"]])
 
     def __str__(self):
-        words = (word.decode() if len(word) < 50 else f"({len(word)} bytes)"
-                 for word in self.example)
+        words = (
+            word.decode() if len(word) < 50 else f"({len(word)} bytes)" for word in self.example
+        )
         return f"{' '.join(words)} ({self.mode})"
 
 
@@ -66,7 +74,7 @@ def all_attacks(probe):
         if plain != example:
             yield from (Attack(example, mode) for mode in WORDS_MAX)
         for at in range(len(name), len(plain)):
-            before, after = plain[:at], plain[at + 1:]
+            before, after = plain[:at], plain[at + 1 :]
             if arity < 0:
                 repeated = [*before, b"[", plain[at], b"]", *after]
                 yield Attack(repeated, random.choice(list(WORDS_MAX)))
@@ -76,9 +84,11 @@ def all_attacks(probe):
 
 def converse(link, request):
     """Returns when the request has been answered, or the connection is closed."""
+
     def send():
         with contextlib.suppress(OSError):
             link.sendall(request + encoded([[b"ping", END]]))
+
     sender = threading.Thread(target=send)
     sender.start()
     with contextlib.suppress(OSError):
@@ -177,9 +187,21 @@ def test_no_attack_takes_too_much_time_or_memory(single):
 # ---- extreme numbers -----------------------------------------------------------------------------
 
 # The limits of the integer types, and the largest times that just fit into a finer unit.
-EXTREMES = [b"%d" % number for number in (
-    0, -1, 2**31, 2**32 - 1, 2**63 // 10**9, 2**63 // 10**6, 2**63 // 10**3, 2**63 - 1, -2**63,
-    2**64 - 1)]
+EXTREMES = [
+    b"%d" % number
+    for number in (
+        0,
+        -1,
+        2**31,
+        2**32 - 1,
+        2**63 // 10**9,
+        2**63 // 10**6,
+        2**63 // 10**3,
+        2**63 - 1,
+        -(2**63),
+        2**64 - 1,
+    )
+]
 
 
 def requests_with_extreme_numbers(probe):
@@ -191,9 +213,10 @@ def requests_with_extreme_numbers(probe):
         words = expand(example, 1)
         options = re.findall(rb"\b[A-Z]{2,}\b", probe.ask(f"COMMAND DOCS {name[0].decode()}")[1][1])
         for number in EXTREMES:
-            yield from ([*words[:at], number, *words[at + 1:]]
-                        for at in range(len(name), len(words)))
-            yield from ([*words[:abs(arity)], option, number] for option in options if arity < 0)
+            yield from (
+                [*words[:at], number, *words[at + 1 :]] for at in range(len(name), len(words))
+            )
+            yield from ([*words[: abs(arity)], option, number] for option in options if arity < 0)
 
 
 def test_extreme_numeric_arguments_do_not_crash_a_node(single):
@@ -218,10 +241,20 @@ def test_extreme_numeric_arguments_do_not_crash_a_node(single):
 
 # ---- small requests that meet the large state of earlier requests --------------------------------
 
+
 def batches(command, count, words_of=lambda number: [b"%d" % number]):
     """Returns commands that have `count` numbered arguments between them."""
-    return [[*command, *(word for number in range(first, min(count, first + 10_000))
-                         for word in words_of(number))] for first in range(0, count, 10_000)]
+    return [
+        [
+            *command,
+            *(
+                word
+                for number in range(first, min(count, first + 10_000))
+                for word in words_of(number)
+            ),
+        ]
+        for first in range(0, count, 10_000)
+    ]
 
 
 def script(source):
@@ -231,9 +264,17 @@ def script(source):
 SUBSCRIPTIONS = batches([b"subscribe"], 500_000)
 KEYS = batches([b"mset"], 1_000_000, lambda number: [b"%d" % number, b"v"])
 TRACKED = [[b"hello", b"3"], [b"client", b"tracking", b"on"], *KEYS, *batches([b"mget"], 1_000_000)]
-LONG_KEYS = [[b"mset", *(word for number in range(first, first + 1_000)
-                         for word in (b"a" * 4_000 + b"%d" % number, b"v"))]
-             for first in range(0, 10_000, 1_000)]
+LONG_KEYS = [
+    [
+        b"mset",
+        *(
+            word
+            for number in range(first, first + 1_000)
+            for word in (b"a" * 4_000 + b"%d" % number, b"v")
+        ),
+    ]
+    for first in range(0, 10_000, 1_000)
+]
 MEMBERS = batches([b"sadd", b"s"], 1_000_000)
 SEQUENCES = {
     "close a subscriber": (SUBSCRIPTIONS, [b"ping"]),
@@ -243,26 +284,44 @@ SEQUENCES = {
     "flush tracked keys": (TRACKED, [b"flushall"]),
     "stop tracking": (TRACKED, [b"client", b"tracking", b"off"]),
     "close a watcher": (batches([b"watch"], 1_000_000), [b"ping"]),
-    "repeat a histogram": ([[b"get", b"k"]] * 1_000,
-                           [b"latency", b"histogram", *[b"get"] * WORDS_MAX["handler"]]),
+    "repeat a histogram": (
+        [[b"get", b"k"]] * 1_000,
+        [b"latency", b"histogram", *[b"get"] * WORDS_MAX["handler"]],
+    ),
     "list all keys": (KEYS, [b"keys", b"*"]),
     "match long keys": (LONG_KEYS, [b"keys", b"*a" * 2_000 + b"b"]),
     "read a large set": (MEMBERS, [b"smembers", b"s"]),
     "read a large set in a script": (MEMBERS, script(b"return redis.call('smembers', 's')")),
-    "undo large copies": ([[b"setrange", b"s", b"8388000", b"x"]], script(
-        b"while true do redis.pcall('copy', 's', 'd', 'replace') end")),
-    "catch the errors of the budget": ([[b"setrange", b"s", b"8388000", b"x"]], script(
-        b"while true do redis.pcall('bitop', 'xor', 'd', 's') end")),
-    "compare long strings": ([], script(
-        b"local s = string.rep('\\0', 2^23) s = s .. s .. s return s < s .. 'x'")),
-    "compare a long string with itself": ([], script(
-        b"local s = string.rep('\\0', 2^23) s = s .. s .. s return s < s, s < s")),
-    "sort long strings": ([], script(
-        b"local s = string.rep('\\0', 2^23) "
-        b"coroutine.wrap(function() table.sort({s .. 'c', s .. 'b', s .. 'a', s}) end)()")),
-    "rehash colliding keys": ([], script(
-        b"local t = {} for i = 1, 1e6 do "
-        b"t[struct.unpack('<d', struct.pack('<I4I4', 2^30 - i, 2^30 + i))] = 1 end")),
+    "undo large copies": (
+        [[b"setrange", b"s", b"8388000", b"x"]],
+        script(b"while true do redis.pcall('copy', 's', 'd', 'replace') end"),
+    ),
+    "catch the errors of the budget": (
+        [[b"setrange", b"s", b"8388000", b"x"]],
+        script(b"while true do redis.pcall('bitop', 'xor', 'd', 's') end"),
+    ),
+    "compare long strings": (
+        [],
+        script(b"local s = string.rep('\\0', 2^23) s = s .. s .. s return s < s .. 'x'"),
+    ),
+    "compare a long string with itself": (
+        [],
+        script(b"local s = string.rep('\\0', 2^23) s = s .. s .. s return s < s, s < s"),
+    ),
+    "sort long strings": (
+        [],
+        script(
+            b"local s = string.rep('\\0', 2^23) "
+            b"coroutine.wrap(function() table.sort({s .. 'c', s .. 'b', s .. 'a', s}) end)()"
+        ),
+    ),
+    "rehash colliding keys": (
+        [],
+        script(
+            b"local t = {} for i = 1, 1e6 do "
+            b"t[struct.unpack('<d', struct.pack('<I4I4', 2^30 - i, 2^30 + i))] = 1 end"
+        ),
+    ),
 }
 
 
@@ -296,8 +355,12 @@ def test_publish_is_about_as_fast_with_wildcard_patterns_as_with_literal_ones(si
 @pytest.mark.soak
 def test_a_snapshot_in_progress_does_not_slow_down_a_large_write(single):
     """Opening a backup starts the snapshot. The keys of database 1 are stored after all sets."""
-    preparation = [[b"select", b"1"], [b"set", b"key", b"v"], [b"select", b"0"],
-                   [b"sadd", b"set", *(b"m%d" % number for number in range(900_000))]]
+    preparation = [
+        [b"select", b"1"],
+        [b"set", b"key", b"v"],
+        [b"select", b"0"],
+        [b"sadd", b"set", *(b"m%d" % number for number in range(900_000))],
+    ]
     request = Attack(b"zdiffstore new 1 set".split(), "multi").request()
     node = single.start().running()[0]
     probe = Connection(node.resp)
@@ -313,6 +376,7 @@ def test_a_snapshot_in_progress_does_not_slow_down_a_large_write(single):
 @pytest.mark.soak
 def test_throttled_commands_with_many_keys_do_not_block_the_loop(single):
     """A command that is too small to be throttled must wait if it shares a key with one that is."""
+
     def delete(first, count):
         return encoded([[b"del", *(b"%d" % number for number in range(first, first + count))]])
 

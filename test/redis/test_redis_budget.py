@@ -3,6 +3,7 @@
 memory fail with TOOLARGE and change nothing, while large ordinary commands still fit.
 
 Each test prints the processor time and the memory that its command took (pytest -s)."""
+
 import contextlib
 import time
 
@@ -46,8 +47,10 @@ def measured(node, name, timed=True):
     yield
     seconds = cpu_seconds(node.process) - seconds_before
     extra = most_resident(node) - bytes_before
-    print(f"\n{name}: {seconds:.2f} s of processor time in {time.monotonic() - begun:.2f} s, "
-          f"at most {extra >> 20} MiB more memory")
+    print(
+        f"\n{name}: {seconds:.2f} s of processor time in {time.monotonic() - begun:.2f} s, "
+        f"at most {extra >> 20} MiB more memory"
+    )
     assert IS_SANITIZED or extra < EXTRA_BYTES_MAX  # shadow memory can triple the resident size
     assert not timed or seconds < SECONDS_MAX
 
@@ -71,6 +74,7 @@ def transaction(client, commands):
 
 # ---- requests over the budget: each function prepares the keys, and returns the request ----------
 
+
 def copies_in_multi(client):
     client.rpush("l", bytes(8 << 20))
     return lambda: transaction(client, [("COPY", "l", "d", "REPLACE")] * 400)
@@ -79,8 +83,9 @@ def copies_in_multi(client):
 def repeated_claims(client):
     client.xadd("x", {"f": "v"}, id="0-1")
     client.xgroup_create("x", LONG_NAME, 0)
-    return lambda: client.execute_command("XCLAIM", "x", LONG_NAME, LONG_NAME, 0,
-                                          *["0-1"] * 400_000, "FORCE", "JUSTID")
+    return lambda: client.execute_command(
+        "XCLAIM", "x", LONG_NAME, LONG_NAME, 0, *["0-1"] * 400_000, "FORCE", "JUSTID"
+    )
 
 
 def deliveries_to_long_names(client):
@@ -136,8 +141,16 @@ def sorts_in_multi(client):
 
 
 MEMORY_BOMBS = [copies_in_multi, repeated_claims, deliveries_to_long_names, union_of_a_long_member]
-TIME_BOMBS = [subsequences_in_txn, repeated_union, repeated_intersection, repeated_bitop,
-              repeated_sketch, scans_in_multi, unions_in_multi, sorts_in_multi]
+TIME_BOMBS = [
+    subsequences_in_txn,
+    repeated_union,
+    repeated_intersection,
+    repeated_bitop,
+    repeated_sketch,
+    scans_in_multi,
+    unions_in_multi,
+    sorts_in_multi,
+]
 
 
 def expect_refusal(cluster, bomb, timed):
@@ -165,12 +178,16 @@ def test_a_command_that_would_run_for_hours_is_refused(single, bomb):
 def test_keys_that_were_chosen_to_collide_cost_no_more_than_others(single):
     # A block that ends with this word makes hash64() forget the bytes before it. The key follows a
     # prefix in the table, so all alignments are tried.
-    erasing = (0xa0761d6478bd642f).to_bytes(8, "little")
+    erasing = (0xA0761D6478BD642F).to_bytes(8, "little")
     node = single.nodes[1]
     before = cpu_seconds(node.process)
     for padding in range(16):
-        client_of(node).mset({b"%016d" % n + b"x" * padding + erasing + b"y" * 16: b""
-                              for n in range(40_000 if padding == 7 else 4_000)})
+        client_of(node).mset(
+            {
+                b"%016d" % n + b"x" * padding + erasing + b"y" * 16: b""
+                for n in range(40_000 if padding == 7 else 4_000)
+            }
+        )
     assert cpu_seconds(node.process) - before < 2
 
 
@@ -179,8 +196,9 @@ def test_a_transaction_refused_as_too_expensive_stays_unapplied_after_a_restart(
     client = client_of(three.running()[0])
     client.set("t", "0" * 11_400)
     with pytest.raises(redis.ResponseError, match="TOOLARGE.*work"):
-        client.execute_command("KV.TXN", "THEN", 3, "SET", "d", 1,
-                               *["THEN", 4, "LCS", "t", "t", "LEN"] * 100)
+        client.execute_command(
+            "KV.TXN", "THEN", 3, "SET", "d", 1, *["THEN", 4, "LCS", "t", "t", "LEN"] * 100
+        )
     three.wait_caught_up()
     node = three.running()[0]
     node.kill()
@@ -192,10 +210,18 @@ def test_a_transaction_refused_as_too_expensive_stays_unapplied_after_a_restart(
 
 # ---- ordinary work -------------------------------------------------------------------------------
 
+
 @pytest.mark.soak
-@pytest.mark.parametrize("words, reply", [
-    ("ZUNIONSTORE d 2 z z", MILLION), ("ZINTERSTORE d 2 z z", MILLION), ("COPY z d", 1),
-    ("SORT z ALPHA STORE d", MILLION), ("ZREMRANGEBYRANK z 1 -1", MILLION - 1)])
+@pytest.mark.parametrize(
+    "words, reply",
+    [
+        ("ZUNIONSTORE d 2 z z", MILLION),
+        ("ZINTERSTORE d 2 z z", MILLION),
+        ("COPY z d", 1),
+        ("SORT z ALPHA STORE d", MILLION),
+        ("ZREMRANGEBYRANK z 1 -1", MILLION - 1),
+    ],
+)
 def test_a_command_on_a_million_elements_fits_into_the_budget(single, words, reply):
     node = single.running()[0]
     client = client_of(node)

@@ -4,6 +4,7 @@ stay correct while a leader is killed, and that they keep their state when their
 client is skipped, with the reason, if its toolchain is not installed or its package registry is
 unreachable.
 """
+
 import contextlib
 import os
 import pathlib
@@ -24,8 +25,16 @@ BUILT = pathlib.Path(os.environ.get("QUORATE_CLIENTS") or HERE.parents[1] / "bui
 FETCH_WITHIN = 90
 FETCH_TRIES = 2
 # Common toolchain locations that may be missing from PATH.
-TOOLS = os.pathsep.join([os.environ.get("PATH", ""), "/usr/local/go/bin", "/usr/lib/go/bin",
-                         "/snap/bin", "/opt/maven/bin", "/usr/local/bin"])
+TOOLS = os.pathsep.join(
+    [
+        os.environ.get("PATH", ""),
+        "/usr/local/go/bin",
+        "/usr/lib/go/bin",
+        "/snap/bin",
+        "/opt/maven/bin",
+        "/usr/local/bin",
+    ]
+)
 ENVIRONMENT = {**os.environ, "PATH": TOOLS}
 BUILD_WITHIN = 170
 # Caches why a client could not be downloaded, so that each download is tried once per run.
@@ -49,8 +58,15 @@ def fetch(name, command, place):
     why = ""
     for _ in range(FETCH_TRIES):
         try:
-            done = subprocess.run(command, cwd=place, capture_output=True, text=True,
-                                  timeout=FETCH_WITHIN, check=False, env=ENVIRONMENT)
+            done = subprocess.run(
+                command,
+                cwd=place,
+                capture_output=True,
+                text=True,
+                timeout=FETCH_WITHIN,
+                check=False,
+                env=ENVIRONMENT,
+            )
             if done.returncode == 0:
                 return
             why = f"{command[0]} could not fetch: {(done.stderr or done.stdout).strip()[-300:]}"
@@ -77,8 +93,15 @@ def made(name, tools, fetching, building=()):
     if not (place / "made").exists():
         fetch(name, fetching, place)
         for command in building:
-            done = subprocess.run(command, cwd=place, capture_output=True, text=True,
-                                  timeout=BUILD_WITHIN, check=False, env=ENVIRONMENT)
+            done = subprocess.run(
+                command,
+                cwd=place,
+                capture_output=True,
+                text=True,
+                timeout=BUILD_WITHIN,
+                check=False,
+                env=ENVIRONMENT,
+            )
             assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
         (place / "made").touch()
     return place
@@ -90,15 +113,19 @@ def ioredis():
 
 
 def goredis():
-    place = made("goredis", ["go"], ["go", "mod", "download"],
-                 [["go", "build", "-o", "check", "."]])
+    place = made(
+        "goredis", ["go"], ["go", "mod", "download"], [["go", "build", "-o", "check", "."]]
+    )
     return [str(place / "check")], "go:count"
 
 
 def jedis():
-    place = made("jedis", ["java", "javac", "mvn"],
-                 ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=jars"],
-                 [["javac", "-cp", "jars/*", "Check.java"]])
+    place = made(
+        "jedis",
+        ["java", "javac", "mvn"],
+        ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=jars"],
+        [["javac", "-cp", "jars/*", "Check.java"]],
+    )
     return ["java", "-cp", f"{place}/jars/*:{place}", "Check"], "java:count"
 
 
@@ -117,11 +144,18 @@ def shared(tmp_path_factory):
 def test_each_stock_client_runs_unchanged(client, kind, shared):
     command, _ = client()
     ports = [str(node.resp) for node in shared.nodes.values()]
-    flushed = subprocess.run(["redis-cli", "-p", ports[0], "flushall"], capture_output=True,
-                             timeout=30, check=True)
+    flushed = subprocess.run(
+        ["redis-cli", "-p", ports[0], "flushall"], capture_output=True, timeout=30, check=True
+    )
     assert flushed.stdout == b"OK\n"
-    done = subprocess.run([*command, "check", kind, *ports], capture_output=True, text=True,
-                          timeout=120, check=False, env=ENVIRONMENT)
+    done = subprocess.run(
+        [*command, "check", kind, *ports],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+        env=ENVIRONMENT,
+    )
     assert done.stdout == "ok\n", done.stdout + done.stderr
 
 
@@ -131,8 +165,13 @@ def test_each_stock_client_counts_correctly_while_a_leader_is_killed(client, clu
     command, key = client()
     survivor = cluster.nodes[1]
     ports = [str(node.resp) for node in cluster.nodes.values()]
-    process = subprocess.Popen([*command, "count", "cluster", *ports], stdin=subprocess.PIPE,
-                               stdout=subprocess.PIPE, text=True, env=ENVIRONMENT)
+    process = subprocess.Popen(
+        [*command, "count", "cluster", *ports],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        env=ENVIRONMENT,
+    )
     assert process.stdout.readline() == "counting\n"
     victims = [cluster.leader(group) for group in range(1, GROUPS + 1)]
     victim = next((node for node in victims if node is not survivor), cluster.nodes[2])
@@ -145,8 +184,13 @@ def test_each_stock_client_counts_correctly_while_a_leader_is_killed(client, clu
     said, _ = process.communicate(timeout=120)
     cluster.wait_healthy()
     answered, unknown = (int(word) for word in said.split())
-    value = subprocess.run(["redis-cli", "-p", str(survivor.resp), "get", key],
-                           capture_output=True, text=True, timeout=30, check=True).stdout
+    value = subprocess.run(
+        ["redis-cli", "-p", str(survivor.resp), "get", key],
+        capture_output=True,
+        text=True,
+        timeout=30,
+        check=True,
+    ).stdout
     assert answered <= int(value) <= answered + unknown
 
 
@@ -160,12 +204,16 @@ def restart_program(client):
         place = made("restart_js", ["node", "npm"], ["npm", "install", "--no-audit", "--no-fund"])
         return ["node", place / "restart.js", client]
     if client == "go-redis":
-        place = made("restart_go", ["go"], ["go", "mod", "download"],
-                     [["go", "build", "-o", "restart", "."]])
+        place = made(
+            "restart_go", ["go"], ["go", "mod", "download"], [["go", "build", "-o", "restart", "."]]
+        )
         return [place / "restart"]
-    place = made("restart_java", ["java", "javac", "mvn"],
-                 ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=jars"],
-                 [["javac", "-cp", "jars/*", "Restart.java"]])
+    place = made(
+        "restart_java",
+        ["java", "javac", "mvn"],
+        ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=jars"],
+        [["javac", "-cp", "jars/*", "Restart.java"]],
+    )
     return ["java", "-cp", f"{place}/jars/*:{place}", "Restart", client]
 
 
@@ -180,8 +228,10 @@ def running(command, **options):
 
 @pytest.mark.soak
 @pytest.mark.skipif(not shutil.which("haproxy"), reason="HAProxy is not installed")
-@pytest.mark.parametrize("client", ["redis-py", "redis-py-resp2", "ioredis", "node-redis",
-                                    "go-redis", "jedis", "lettuce"])
+@pytest.mark.parametrize(
+    "client",
+    ["redis-py", "redis-py-resp2", "ioredis", "node-redis", "go-redis", "jedis", "lettuce"],
+)
 def test_each_stock_client_keeps_its_state_when_its_node_restarts(client, tmp_path):
     command, port = restart_program(client), free_port()
     settings = {**STEADY, "cluster.partitions": 1, "resp.load_balancer": f"127.0.0.1:{port}"}
@@ -191,7 +241,8 @@ def test_each_stock_client_keeps_its_state_when_its_node_restarts(client, tmp_pa
         first.environment = {"QUORATE_RESP_DRAIN_TIME": "100ms"}
         cluster.start()
         (tmp_path / "haproxy.cfg").write_text(
-            HAPROXY_CONFIG.format(port=port, first=first.resp, second=second.resp))
+            HAPROXY_CONFIG.format(port=port, first=first.resp, second=second.resp)
+        )
         other = redis.Redis(port=second.resp)
         redis.Redis(port=second.resp, db=3).set("database", 3)
 
@@ -204,10 +255,12 @@ def test_each_stock_client_keeps_its_state_when_its_node_restarts(client, tmp_pa
         def expect(word):
             other.set("price", word)
             cluster.wait(lambda: complaint(word))
+
         stack.enter_context(running(["haproxy", "-db", "-f", tmp_path / "haproxy.cfg"]))
         wait(redis.Redis(port=port, protocol=2).ping, "HAProxy reaches no node")
         program = stack.enter_context(
-            running([*command, str(port)], stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+            running([*command, str(port)], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        )
         expect("before")
         assert first.stop() == 0
         expect("moved")

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Scenarios of two connections, in which the order of events must be that of a real Redis. They
 run at the leader, at a follower and at a node without a replica."""
+
 import socket
 
 import pytest
@@ -34,8 +35,10 @@ class Link:
 
 def is_invalidated(key, received):
     """A slow machine may get an invalidation of all keys instead."""
-    return any(b"invalidate\r\n" + keys in received
-               for keys in (b"*1\r\n$%d\r\n%s\r\n" % (len(key), key.encode()), b"_\r\n"))
+    return any(
+        b"invalidate\r\n" + keys in received
+        for keys in (b"*1\r\n$%d\r\n%s\r\n" % (len(key), key.encode()), b"_\r\n")
+    )
 
 
 def own_write(client, _, key):
@@ -55,8 +58,9 @@ def own_write_in_a_transaction(client, _, key):
     return is_invalidated(key, client.ask(f"MULTI\r\nINCR {key}\r\nEXEC", b"*1\r\n:1\r\n"))
 
 
-def publish_after_an_unconfirmed_subscription(subscriber, publisher, channel,
-                                              command="PUBLISH {} hello"):
+def publish_after_an_unconfirmed_subscription(
+    subscriber, publisher, channel, command="PUBLISH {} hello"
+):
     subscriber.send(f"SUBSCRIBE {channel}-other\r\nSUBSCRIBE {channel}")
     publisher.ask("PING", b"+PONG\r\n")  # the server has now read the other connection
     publisher.ask("PING", b"+PONG\r\n")
@@ -66,7 +70,8 @@ def publish_after_an_unconfirmed_subscription(subscriber, publisher, channel,
 
 def script_after_an_unconfirmed_subscription(subscriber, publisher, channel):
     return publish_after_an_unconfirmed_subscription(
-        subscriber, publisher, channel, """EVAL "return redis.call('publish', '{}', 'hello')" 0""")
+        subscriber, publisher, channel, """EVAL "return redis.call('publish', '{}', 'hello')" 0"""
+    )
 
 
 def publish_after_reset(subscriber, publisher, channel):
@@ -79,29 +84,44 @@ def publish_after_reset(subscriber, publisher, channel):
 def ports(tmp_path_factory):
     # With one thread, a reply proves that the node has read its other connections.
     settings = {**STEADY, "cluster.partitions": 1, "cluster.replication": 3, "loop.io_threads": 0}
-    with OneRedis(tmp_path_factory.mktemp("redis")) as peer, \
-            Cluster(tmp_path_factory.mktemp("order"), 4, settings) as cluster:
+    with (
+        OneRedis(tmp_path_factory.mktemp("redis")) as peer,
+        Cluster(tmp_path_factory.mktemp("order"), 4, settings) as cluster,
+    ):
         followers = cluster.start().wait_settled(120).followers()
         has_replica = {node.has_replica(1): node.resp for node in followers}
-        yield {"redis": peer.ports[0], "leader": cluster.leader().resp,
-               "follower": has_replica[True], "without": has_replica[False]}
+        yield {
+            "redis": peer.ports[0],
+            "leader": cluster.leader().resp,
+            "follower": has_replica[True],
+            "without": has_replica[False],
+        }
 
 
 @pytest.mark.parametrize("role", ["leader", "follower", "without"])
-@pytest.mark.parametrize("scenario", [
-    own_write, own_write_in_a_pipeline, own_write_in_a_transaction,
-    publish_after_an_unconfirmed_subscription, script_after_an_unconfirmed_subscription,
-    publish_after_reset])
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        own_write,
+        own_write_in_a_pipeline,
+        own_write_in_a_transaction,
+        publish_after_an_unconfirmed_subscription,
+        script_after_an_unconfirmed_subscription,
+        publish_after_reset,
+    ],
+)
 def test_events_have_the_order_that_they_have_in_redis(ports, scenario, role):
     def outcomes(port, rounds):
         links = Link(port), Link(port)
         return {scenario(*links, f"{scenario.__name__}-{role}-{n}") for n in range(rounds)}
+
     assert outcomes(ports[role], ROUNDS) == outcomes(ports["redis"], 5)
 
 
 @pytest.mark.parametrize("role", ["follower", "without"])
-@pytest.mark.parametrize("command", ["CACHE.PUT default {} 1", "FLUSHDB", "KV.MPUT 1 {} 1",
-                                     "KV.TXN THEN 3 SET {} 1"])
+@pytest.mark.parametrize(
+    "command", ["CACHE.PUT default {} 1", "FLUSHDB", "KV.MPUT 1 {} 1", "KV.TXN THEN 3 SET {} 1"]
+)
 def test_every_kind_of_write_is_invalidated_with_its_reply(ports, command, role):
     client = Link(ports[role])
     for number in range(50):

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The leader removes expired fields of hashes, and every node reports that to its clients."""
+
 import pytest
 
 from cluster import Cluster

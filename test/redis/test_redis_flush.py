@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests FLUSHALL and FLUSHDB. src/kv/machine/flush_test.cc covers the time in which the
 flushed keys are still in memory."""
+
 import json
 import pathlib
 import subprocess
@@ -27,8 +28,11 @@ def raw_connection(node, *words, **options):
 
 def fill(client, count):
     for first in range(0, count, 10_000):
-        client.execute_command("KV.MPUT", 10_000, *(word for key in range(first, first + 10_000)
-                                                    for word in (b"old:%d" % key, b"v")))
+        client.execute_command(
+            "KV.MPUT",
+            10_000,
+            *(word for key in range(first, first + 10_000) for word in (b"old:%d" % key, b"v")),
+        )
 
 
 def wait_until_freed(node, within=60):
@@ -96,8 +100,9 @@ def test_a_flush_reaches_transactions_watches_tracking_readers_and_cached_copies
     tracker.send_command("GET", "key")
     assert [tracker.read_response() for _ in range(2)] == [b"OK", b"value"]
     tracker._parser.set_invalidation_push_handler(lambda message: message)
-    reader = raw_connection(node, "XREADGROUP", "GROUP", "group", "reader", "BLOCK", 0,
-                            "STREAMS", "events", ">")
+    reader = raw_connection(
+        node, "XREADGROUP", "GROUP", "group", "reader", "BLOCK", 0, "STREAMS", "events", ">"
+    )
     wait_until(lambda: client.info("clients")["blocked_clients"])
     for _ in range(3):
         assert client.execute_command("CACHE.GET", "default", "key") == b"value"
@@ -161,6 +166,8 @@ def test_sixteen_million_keys_are_flushed_at_once_and_freed_in_the_background(di
             latencies.append(time.monotonic() - sent)
             time.sleep(0.01)
         left = client.info("memory")["used_memory"]
-        print(f"replied in {reply_seconds * 1e3:.1f} ms; {used >> 20} MiB became {left >> 20} MiB "
-              f"in {time.monotonic() - begin:.0f} s; slowest SET {max(latencies) * 1e3:.0f} ms")
+        print(
+            f"replied in {reply_seconds * 1e3:.1f} ms; {used >> 20} MiB became {left >> 20} MiB "
+            f"in {time.monotonic() - begin:.0f} s; slowest SET {max(latencies) * 1e3:.0f} ms"
+        )
         assert reply_seconds < 1 and left < used / 4

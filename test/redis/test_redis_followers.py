@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Common patterns of Redis programs work for a client that is connected to a follower."""
+
 import concurrent.futures
 import re
 
@@ -40,8 +41,9 @@ def client(nodes):
 
 
 def last_index(cluster):
-    return next(group["applied"] for group in cluster.leader().status(30)["groups"]
-                if group["id"] == 1)
+    return next(
+        group["applied"] for group in cluster.leader().status(30)["groups"] if group["id"] == 1
+    )
 
 
 def test_pipelined_subscriptions_share_log_entries_and_miss_no_message(nodes, client):
@@ -74,10 +76,12 @@ def test_the_cursor_of_a_script_works_in_later_scripts_or_is_refused(nodes, clie
         cursor, page = connect(nodes.followers()[1]).eval(ONE_PAGE, 0, cursor)
         keys += page
     assert sorted(keys) == sorted(b"key:%d" % number for number in range(30))
-    for call in (lambda: client.eval(ONE_PAGE, 0, 12345),
-                 lambda: client.scan(int(first_cursor)),
-                 lambda: connect(nodes.leader(), db=1).eval(ONE_PAGE, 0, first_cursor),
-                 lambda: client.pipeline().set("a", 1).scan(int(first_cursor)).execute()):
+    for call in (
+        lambda: client.eval(ONE_PAGE, 0, 12345),
+        lambda: client.scan(int(first_cursor)),
+        lambda: connect(nodes.leader(), db=1).eval(ONE_PAGE, 0, first_cursor),
+        lambda: client.pipeline().set("a", 1).scan(int(first_cursor)).execute(),
+    ):
         with pytest.raises(redis.ResponseError, match="invalid cursor"):
             call()
 
@@ -127,7 +131,9 @@ def test_tools_find_what_redis_reports(nodes, client):
     assert "redis_git_sha1" in client.info("server")
     assert client.command_getkeys("EVAL", "return 1", 0) == []
     assert client.command_getkeysandflags("SORT", "a", "STORE", "b") == [
-        [b"a", [b"RO", b"access"]], [b"b", [b"OW", b"update"]]]
+        [b"a", [b"RO", b"access"]],
+        [b"b", [b"OW", b"update"]],
+    ]
     client.config_set("slowlog-log-slower-than", 0)
     client.ping()
     assert client.slowlog_get(1)[0]["command"] == b"PING"

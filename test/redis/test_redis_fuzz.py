@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Sends valid commands of every kind to every kind of keyspace, while leaders move and keyspaces
 are changed, dropped and created again. No node may stop, and the replicas must stay equal."""
+
 import collections
 import concurrent.futures
 import contextlib
@@ -9,35 +10,57 @@ import random
 import threading
 
 from client import Lost, NotSent
-from cluster import GROUPS, Cluster
+from cluster import GROUPS
 from redis_attacks import SLOW_SCRIPTS
 from redis_random import Connection, Difference, Step, encoded, load_families
 
-KEYSPACES = {"durable": {}, "local": {"local_reads": True}, "volatile": {"volatile": True},
-             "volatile-local": {"volatile": True, "local_reads": True}}
+KEYSPACES = {
+    "durable": {},
+    "local": {"local_reads": True},
+    "volatile": {"volatile": True},
+    "volatile-local": {"volatile": True, "local_reads": True},
+}
 QUOTAS = (20_000, 2_000_000)
 CLIENTS = 2 * len(KEYSPACES)
 PIPELINES_PER_FAULT = 40
 FAILURES = (b"-INTERNAL", b"-CORRUPT")
-POOLS = {"short": [1, 2, 10, 50], "large": ["x" * 3000, "y" * 3000],
-         "policy": ["allkeys-lru", "allkeys-lfu", "volatile-ttl", "noeviction"],
-         "number": lambda chance: chance.randrange(10_000)}
+POOLS = {
+    "short": [1, 2, 10, 50],
+    "large": ["x" * 3000, "y" * 3000],
+    "policy": ["allkeys-lru", "allkeys-lfu", "volatile-ttl", "noeviction"],
+    "number": lambda chance: chance.randrange(10_000),
+}
 # The comparison with Redis lacks these steps, because their results depend on time or on Quorate.
 OWN_STEPS = [
-    "SET key large [ PX short ]", "SET number large PX short", "PEXPIRE key short", "GET key",
+    "SET key large [ PX short ]",
+    "SET number large PX short",
+    "PEXPIRE key short",
+    "GET key",
     "HSET key 'f large ; HPEXPIRE key short FIELDS 1 'f",
-    "MSET '{k}a large '{k}b large ; LCS '{k}a '{k}b LEN", "( BLPOP | BZPOPMIN ) key 0.01",
-    "XREAD BLOCK short STREAMS key '$", "( FLUSHALL | FLUSHDB ) [ ASYNC ]", "WATCH key",
-    "CONFIG SET 'maxmemory-policy policy", "CONFIG SET 'notify-keyspace-events KEA",
-    "CLIENT TRACKING ( ON | ON BCAST | OFF )", "PUBLISH key large", "ONCE number INCR key",
-    "READ ( FOLLOWER | EVENTUAL | BOUNDED short ) GET key", "KV.PUT key large", "KV.GET key",
-    "WAIT 2 short", "SCRIPT ( FLUSH | KILL )"]
+    "MSET '{k}a large '{k}b large ; LCS '{k}a '{k}b LEN",
+    "( BLPOP | BZPOPMIN ) key 0.01",
+    "XREAD BLOCK short STREAMS key '$",
+    "( FLUSHALL | FLUSHDB ) [ ASYNC ]",
+    "WATCH key",
+    "CONFIG SET 'maxmemory-policy policy",
+    "CONFIG SET 'notify-keyspace-events KEA",
+    "CLIENT TRACKING ( ON | ON BCAST | OFF )",
+    "PUBLISH key large",
+    "ONCE number INCR key",
+    "READ ( FOLLOWER | EVENTUAL | BOUNDED short ) GET key",
+    "KV.PUT key large",
+    "KV.GET key",
+    "WAIT 2 short",
+    "SCRIPT ( FLUSH | KILL )",
+]
 
 
 def expiring_keys(chance):
     """As in a cache, some key is always about to expire."""
-    return [[b"SET", b"%d" % chance.randrange(10_000), b"v", b"PX", b"%d" % chance.randint(1, 300)]
-            for _ in range(10)]
+    return [
+        [b"SET", b"%d" % chance.randrange(10_000), b"v", b"PX", b"%d" % chance.randint(1, 300)]
+        for _ in range(10)
+    ]
 
 
 class Fuzzer:
@@ -52,8 +75,10 @@ class Fuzzer:
     def pipeline(self, chance):
         if chance.random() < 0.1:
             return [[b"EVAL", chance.choice(SLOW_SCRIPTS), b"1", b"{k}set"]]
-        steps = [chance.choice(chance.choice((self.shared_steps, self.own_steps)))
-                 for _ in range(chance.choice((1, 4, 20)))]
+        steps = [
+            chance.choice(chance.choice((self.shared_steps, self.own_steps)))
+            for _ in range(chance.choice((1, 4, 20)))
+        ]
         commands = [words for step in steps for words in step.commands(chance)]
         if chance.random() < 0.1:
             return [[b"MULTI"], *commands, [b"EXEC"]]
@@ -87,12 +112,18 @@ class Fuzzer:
             assert answer.status != 500, answer
 
     def create(self, name, partitions=1):
-        self.call("POST", "/v1/keyspaces", {"name": name, "partitions": partitions,
-                                            "bytes_max": QUOTAS[-1], **KEYSPACES[name]})
+        self.call(
+            "POST",
+            "/v1/keyspaces",
+            {"name": name, "partitions": partitions, "bytes_max": QUOTAS[-1], **KEYSPACES[name]},
+        )
 
     def move_leader(self, _):
-        self.call("POST", "/cluster/transfer",
-                  {"group": random.randint(1, GROUPS), "to": random.randint(1, 3)})
+        self.call(
+            "POST",
+            "/cluster/transfer",
+            {"group": random.randint(1, GROUPS), "to": random.randint(1, 3)},
+        )
 
     def create_again(self, name):
         self.call("DELETE", f"/v1/keyspaces/{name}")
@@ -121,8 +152,10 @@ def test_valid_commands_stop_no_node_while_leaders_move_and_keyspaces_change(clu
         fuzzer.create(name)
     faults = [fuzzer.move_leader, fuzzer.move_leader, fuzzer.create_again, fuzzer.change_quota]
     with concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
-        clients = [pool.submit(fuzzer.run_client, name, random.Random(random.random()))
-                   for name in [*KEYSPACES] * (CLIENTS // len(KEYSPACES))]
+        clients = [
+            pool.submit(fuzzer.run_client, name, random.Random(random.random()))
+            for name in [*KEYSPACES] * (CLIENTS // len(KEYSPACES))
+        ]
         try:
             for number in range(rounds(2_000, quick=40)):
                 fuzzer.wait_for_pipelines(clients)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Each port describes itself like a real server of one kind, and works behind a load balancer."""
+
 import contextlib
 import shutil
 import time
@@ -13,13 +14,36 @@ from redis_servers import BalancedNodes, RedisProcess, connect, wait
 
 NAMES = ["shop", "mymaster"]
 SETTINGS = {**STEADY, "cluster.partitions": 1, "sentinel.names": NAMES}
-PROBES = ["ping", "role", "cluster info", "cluster slots", "cluster nodes", "cluster shards",
-          "cluster myid", "cluster keyslot a", "cluster countkeysinslot 1", "readonly",
-          "readwrite", "asking", "sentinel masters", "sentinel get-master-addr-by-name mymaster",
-          "sentinel get-master-addr-by-name other", "sentinel master other",
-          "sentinel replicas other", "sentinel sentinels other", "sentinel myid",
-          "config get cluster-enabled", "get a", "select 0", "multi", "discard", "echo a",
-          "client setname a", "client id", "dbsize"]
+PROBES = [
+    "ping",
+    "role",
+    "cluster info",
+    "cluster slots",
+    "cluster nodes",
+    "cluster shards",
+    "cluster myid",
+    "cluster keyslot a",
+    "cluster countkeysinslot 1",
+    "readonly",
+    "readwrite",
+    "asking",
+    "sentinel masters",
+    "sentinel get-master-addr-by-name mymaster",
+    "sentinel get-master-addr-by-name other",
+    "sentinel master other",
+    "sentinel replicas other",
+    "sentinel sentinels other",
+    "sentinel myid",
+    "config get cluster-enabled",
+    "get a",
+    "select 0",
+    "multi",
+    "discard",
+    "echo a",
+    "client setname a",
+    "client id",
+    "dbsize",
+]
 
 
 @pytest.fixture(scope="module")
@@ -55,11 +79,13 @@ def identity(port):
         is_exact = str(reply).startswith("-") or probe.startswith("config")
         found[probe] = reply if is_exact else type(reply)
     hello = link.ask("hello 2")
-    found["hello"] = {name: value for name, value in zip(hello[::2], hello[1::2])
-                      if name not in ("id", "version")}
+    found["hello"] = {
+        name: value for name, value in zip(hello[::2], hello[1::2]) if name not in ("id", "version")
+    }
     # Redis 8 lists its built-in vector sets as a module.
-    found["hello"]["modules"] = [each for each in found["hello"]["modules"]
-                                 if "vectorset" not in each]
+    found["hello"]["modules"] = [
+        each for each in found["hello"]["modules"] if "vectorset" not in each
+    ]
     found["first of role"] = link.ask("role")[0]
     info = fields(link.ask("info"))
     for name in ("redis_mode", "role", "cluster_enabled", "sentinel_masters"):
@@ -74,8 +100,9 @@ def test_a_node_with_one_partition_identifies_itself_as_standalone_redis(shared,
             assert identity(node.resp) == identity(theirs.resp)
 
 
-@pytest.mark.parametrize("settings", [{"cluster.partitions": 2},
-                                      {"cluster.partitions": 1, "resp.cluster": True}])
+@pytest.mark.parametrize(
+    "settings", [{"cluster.partitions": 2}, {"cluster.partitions": 1, "resp.cluster": True}]
+)
 def test_a_node_in_cluster_mode_identifies_itself_as_redis_cluster(directory, tmp_path, settings):
     lines = ["cluster-enabled yes", f"cluster-port {free_port()}"]
     with Cluster(directory, count=1, settings=settings) as ours, real(tmp_path, lines) as theirs:
@@ -97,7 +124,9 @@ def test_a_sentinel_has_the_configured_names_and_finds_the_other_sentinels(share
     first = connect(shared.nodes[1].sentinel)
     assert set(first.sentinel_masters()) == set(NAMES)
     assert [each["port"] for each in first.sentinel_sentinels("shop")] == [
-        shared.nodes[2].sentinel, shared.nodes[3].sentinel]
+        shared.nodes[2].sentinel,
+        shared.nodes[3].sentinel,
+    ]
     assert first.info()["master0"]["name"] == "shop"
 
 
@@ -156,8 +185,13 @@ def test_one_address_with_tls_survives_the_loss_of_any_node(tmp_path, keep):
             wait(lambda node=node: client.set(f"without{node.number}", 1), "no failover")
             node.start()
             nodes.wait_healthy()
-            wait(lambda: (log := (nodes.directory / "haproxy.log").read_text()).count(" is UP")
-                 >= log.count(" is DOWN"), "HAProxy does not use the node again")
+            wait(
+                lambda: (
+                    (log := (nodes.directory / "haproxy.log").read_text()).count(" is UP")
+                    >= log.count(" is DOWN")
+                ),
+                "HAProxy does not use the node again",
+            )
             clients = [client, *(nodes.connect("ada", "lovelace") for _ in range(3))]
             assert len({each.info("server")["run_id"] for each in clients}) == 1
         cursor, keys = None, []
@@ -179,6 +213,7 @@ def test_a_node_without_a_quorum_reports_its_role_as_replica(directory, keep, is
 
         def role():
             return fields(link.ask("info replication"))["role"]
+
         others[0].kill()
         until(cluster, link, "set a 1", "OK")
         assert role() == "master" and link.ask("replicaof no one") == "OK"

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs job frameworks unchanged. `./dev suites redis` runs more of them, and failovers."""
+
 import re
 import socket
 import sys
@@ -21,13 +22,17 @@ def test_rq_runs_plain_delayed_and_failing_jobs(directory, tmp_path):
 # RQ frees nothing while it keeps its results, so the last eighth of its limit must hold those and
 # the group's history of changes, which grows to 4 MiB.
 @pytest.mark.soak
-@pytest.mark.parametrize("name, mebibytes",
-                         [("bullmq", 16), ("celery", 16), ("rq", 64), ("sidekiq", 16)])
-def test_workers_that_start_later_drain_a_backlog_that_has_filled_the_nodes(directory, tmp_path,
-                                                                            name, mebibytes):
+@pytest.mark.parametrize(
+    "name, mebibytes", [("bullmq", 16), ("celery", 16), ("rq", 64), ("sidekiq", 16)]
+)
+def test_workers_that_start_later_drain_a_backlog_that_has_filled_the_nodes(
+    directory, tmp_path, name, mebibytes
+):
     settings = {**STEADY, "memory.state_max": f"{mebibytes}MiB", "storage.spill_max": "8MiB"}
-    with Nodes(directory, settings) as nodes, \
-            Program(FRAMEWORKS[name](), tmp_path, WITHOUT_FORK="1") as program:
+    with (
+        Nodes(directory, settings) as nodes,
+        Program(FRAMEWORKS[name](), tmp_path, WITHOUT_FORK="1") as program,
+    ):
         nodes.put_follower_first()
         program.start("fill", nodes.ports).wait(FLOW_WITHIN)
         output = (tmp_path / "fill.log").read_text()
@@ -39,12 +44,18 @@ def test_workers_that_start_later_drain_a_backlog_that_has_filled_the_nodes(dire
         for first in (1, 2):
             program.supervise_worker(nodes.ports[first:])
         while left := len(jobs - program.runs().keys()):
-            wait(lambda: program.restarts() or len(jobs - program.runs().keys()) < left,
-                 f"{left} of {len(jobs)} jobs have not run{program.logs()}", 60)
+            wait(
+                lambda: program.restarts() or len(jobs - program.runs().keys()) < left,
+                f"{left} of {len(jobs)} jobs have not run{program.logs()}",
+                60,
+            )
             assert not program.restarts(), program.logs()
             time.sleep(1)
-        print(f"{len(jobs)} jobs; {full} bytes before the drain, and",
-              client.info("memory")["used_memory"], "after it")
+        print(
+            f"{len(jobs)} jobs; {full} bytes before the drain, and",
+            client.info("memory")["used_memory"],
+            "after it",
+        )
 
 
 def test_blpop_puts_the_element_back_if_the_client_disconnects_mid_reply(directory):

@@ -3,6 +3,7 @@
 
 The soak test prints how long other clients wait during a read of 128 MiB, and how much memory the
 nodes need for it (pytest -s)."""
+
 import concurrent.futures
 import contextlib
 import socket
@@ -57,9 +58,12 @@ def roles_in(cluster, judge):
     leader = cluster.leader()
     voters = next(row["voters"] for row in leader.status()["groups"] if row["id"] == 1)
     return types.SimpleNamespace(
-        leader=leader, judge=judge, cluster=cluster,
+        leader=leader,
+        judge=judge,
+        cluster=cluster,
         follower=next(node for node in cluster.followers() if node.number in voters),
-        no_replica=next(node for node in cluster.running() if node.number not in voters))
+        no_replica=next(node for node in cluster.running() if node.number not in voters),
+    )
 
 
 @contextlib.contextmanager
@@ -75,8 +79,12 @@ def write_to_both(nodes, *commands):
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
     with four_nodes(tmp_path_factory.mktemp("large")) as made:
-        write_to_both(made, ("HSET", "{b}hash", "f", b"h" * MIB), ("SET", "{b}text", b"t" * MIB),
-                      *[("XADD", "{b}stream", n, "f", bytes([n]) * MIB) for n in range(1, 18)])
+        write_to_both(
+            made,
+            ("HSET", "{b}hash", "f", b"h" * MIB),
+            ("SET", "{b}text", b"t" * MIB),
+            *[("XADD", "{b}stream", n, "f", bytes([n]) * MIB) for n in range(1, 18)],
+        )
         yield made
 
 
@@ -85,13 +93,24 @@ def read_of(mebibytes):
 
 
 @pytest.mark.parametrize("role", ["leader", "follower", "no_replica"])
-@pytest.mark.parametrize("commands", [
-    ["XRANGE {b}stream - +"],
-    ["XREAD BLOCK 0 STREAMS {b}stream 0"],
-    ["WATCH {b}missing", "MULTI", *["GET {b}text"] * 17, "LLEN {b}text", "TYPE {b}hash", "EXEC"],
-    ["MULTI", read_of(9), "UNWATCH", read_of(9), "EXEC"],
-    ["SET {b}n 0", read_of(16), "INCR {b}n", "GET other", read_of(17), "INCR {b}n"],
-], ids=["alone", "blocking", "transaction", "transaction_in_parts", "between_writes"])
+@pytest.mark.parametrize(
+    "commands",
+    [
+        ["XRANGE {b}stream - +"],
+        ["XREAD BLOCK 0 STREAMS {b}stream 0"],
+        [
+            "WATCH {b}missing",
+            "MULTI",
+            *["GET {b}text"] * 17,
+            "LLEN {b}text",
+            "TYPE {b}hash",
+            "EXEC",
+        ],
+        ["MULTI", read_of(9), "UNWATCH", read_of(9), "EXEC"],
+        ["SET {b}n 0", read_of(16), "INCR {b}n", "GET other", read_of(17), "INCR {b}n"],
+    ],
+    ids=["alone", "blocking", "transaction", "transaction_in_parts", "between_writes"],
+)
 def test_a_response_that_is_larger_than_a_frame_equals_that_of_redis(nodes, role, commands):
     expected = ask(nodes.judge, *commands)
     assert expected[0] > 16 * MIB
@@ -103,15 +122,18 @@ def test_a_transaction_whose_whole_response_does_not_fit_is_undone(nodes):
     for _ in range(16):
         client.xadd("{b}undone", {"field": bytes(MIB)})
     for commands in ["XREAD STREAMS {b}undone 0"], ["GET {b}undone"] * 10_001:
-        assert b"-TOOLARGE" in ask(nodes.follower.resp, "MULTI", *commands, "DEL {b}undone",
-                                   "EXEC")[2]
+        assert (
+            b"-TOOLARGE" in ask(nodes.follower.resp, "MULTI", *commands, "DEL {b}undone", "EXEC")[2]
+        )
         assert client.xlen("{b}undone") == 16
 
 
 def test_the_error_beyond_the_limit_names_the_paging_command_and_is_counted(nodes):
     node = nodes.no_replica
-    assert ask(node.resp, read_of(129))[2] == (b"-TOOLARGE the response would have more than "
-                                               b"128 MiB; read the hash in pages with HSCAN\r\n")
+    assert ask(node.resp, read_of(129))[2] == (
+        b"-TOOLARGE the response would have more than "
+        b"128 MiB; read the hash in pages with HSCAN\r\n"
+    )
     assert b"\nquorate_resp_too_large_total 1\n" in node.client().get("/metrics").body
     script = ("EVAL_RO", "return redis.call('xrange', KEYS[1], '-', '+')", 1, "{b}stream")
     assert b"more than 15 MiB" in ask(node.resp, script)[2]
@@ -160,14 +182,22 @@ def test_an_oversized_request_gets_its_error(nodes):
     huge = ("HSET", "{b}huge", "f", bytes(40 * MIB))
     lines = ask(nodes.leader.resp, "MULTI", "SET {b}huge 1", huge, "EXEC", "EXISTS {b}huge")[2]
     assert [line.split()[0] for line in lines.splitlines()] == [
-        b"+OK", b"+QUEUED", b"-TOOLARGE", b"-EXECABORT", b":0"]
+        b"+OK",
+        b"+QUEUED",
+        b"-TOOLARGE",
+        b"-EXECABORT",
+        b":0",
+    ]
     with socket.create_connection(("127.0.0.1", nodes.leader.http), timeout=30) as link:
-        link.sendall(b"PUT /v1/kv/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%b"
-                     % (40 * MIB, huge[-1]))
+        link.sendall(
+            b"PUT /v1/kv/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%b"
+            % (40 * MIB, huge[-1])
+        )
         assert link.recv(100).startswith(b"HTTP/1.1 413")
 
 
 # ---- the cost of the largest read ----------------------------------------------------------------
+
 
 def longest_wait(node, key, reading):
     client, longest = client_of(node), 0
@@ -189,19 +219,25 @@ def measure_read(nodes, node, command):
         before[each] = resident(each)
     with concurrent.futures.ThreadPoolExecutor(5) as pool:
         reading = pool.submit(ask, node.resp, command)
-        waits = [[pool.submit(longest_wait, each, key, reading) for each in before]
-                 for key in ("{b}counter", "{a}counter")]
+        waits = [
+            [pool.submit(longest_wait, each, key, reading) for each in before]
+            for key in ("{b}counter", "{a}counter")
+        ]
     same, other = (max(each.result() for each in partition) for partition in waits)
     return reading.result(), same, other, max(most_resident(n) - before[n] for n in before)
 
 
 @pytest.mark.soak
 @pytest.mark.unsanitized
-@pytest.mark.parametrize("count, add, words_of, read", [
-    (16, "RPUSH", lambda n: [bytes([n]) * 8 * MIB], "LRANGE {b}k 0 -1"),
-    (4 * MIB, "RPUSH", lambda n: [b"e%024d" % n], "LRANGE {b}k 0 -1"),
-    (2 * MIB, "ZADD", lambda n: [n * 7919 % 1_000_003, b"m%056d" % n], "ZRANGE {b}k 0 -1"),
-], ids=["few_large", "many_small", "sorted_set"])
+@pytest.mark.parametrize(
+    "count, add, words_of, read",
+    [
+        (16, "RPUSH", lambda n: [bytes([n]) * 8 * MIB], "LRANGE {b}k 0 -1"),
+        (4 * MIB, "RPUSH", lambda n: [b"e%024d" % n], "LRANGE {b}k 0 -1"),
+        (2 * MIB, "ZADD", lambda n: [n * 7919 % 1_000_003, b"m%056d" % n], "ZRANGE {b}k 0 -1"),
+    ],
+    ids=["few_large", "many_small", "sorted_set"],
+)
 def test_a_read_of_128_mib_takes_little_time_and_memory(tmp_path, count, add, words_of, read):
     with four_nodes(tmp_path) as nodes:
         step = max(1, count // 256)
@@ -216,8 +252,10 @@ def test_a_read_of_128_mib_takes_little_time_and_memory(tmp_path, count, add, wo
         for role in "leader", "follower", "no_replica":
             response, same, other, extra = measure_read(roles, getattr(roles, role), read)
             assert response == expected
-            print(f"\n{read.split()[0]} of {count} elements, {role}: others wait {same:.3f} s in "
-                  f"the same partition, {other:.3f} s in another; "
-                  f"extra memory {extra / expected[0]:.2f} times the response")
+            print(
+                f"\n{read.split()[0]} of {count} elements, {role}: others wait {same:.3f} s in "
+                f"the same partition, {other:.3f} s in another; "
+                f"extra memory {extra / expected[0]:.2f} times the response"
+            )
             is_cheap = is_cheap and same <= 1 and other <= 0.2 and extra <= 2 * expected[0]
         assert is_cheap

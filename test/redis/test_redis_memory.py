@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the memory limit: maxmemory, eviction, and the commands that still work at the limit."""
+
 import subprocess
 import time
 
@@ -81,8 +82,13 @@ def test_memory_pressure_evicts_cache_keys_to_make_room_for_other_keyspaces(dire
         keys = client.dbsize()
         assert keys > 7_000, "only what is needed is evicted"
         assert client.exists("hot")
-        cluster.wait(lambda: "" if client.info("stats")["evicted_keys"] + client.dbsize() == 44_001
-                     else "the count of evicted keys is wrong")
+        cluster.wait(
+            lambda: (
+                ""
+                if client.info("stats")["evicted_keys"] + client.dbsize() == 44_001
+                else "the count of evicted keys is wrong"
+            )
+        )
 
         assert small.client(30).post("/v1/keyspaces", {"name": "jobs"}).ok
         jobs = connect(small.resp)
@@ -99,9 +105,14 @@ def test_config_set_maxmemory_reaches_all_nodes_and_survives_a_restart(directory
         one, _, three = cluster.start().nodes.values()
 
         def all_have(limit):
-            return "" if all(
-                redis.Redis(port=node.resp).config_get("maxmemory") == {"maxmemory": str(limit)}
-                for node in cluster.running()) else f"not every node has the limit {limit}"
+            return (
+                ""
+                if all(
+                    redis.Redis(port=node.resp).config_get("maxmemory") == {"maxmemory": str(limit)}
+                    for node in cluster.running()
+                )
+                else f"not every node has the limit {limit}"
+            )
 
         client = connect(one.resp)
         assert reply_to(client, "CONFIG", "SET", "maxmemory", "100mb") == b"OK"
@@ -128,38 +139,74 @@ ADD = " redis.call('xadd', 'events', '*', 'job', string.rep('x', 100)) return 1"
 LIKE_REDIS = [
     *(("CONFIG", "SET", "maxmemory", size) for size in ("-1", "1tb", "1.5mb", "mb1")),
     ("CONFIG", "SET", "maxmemory-policy", "sometimes"),
-    *(command for size in ("50m", "50MB", "70000k", "70000kb", "60000000b", "1")
-      for command in (("CONFIG", "SET", "maxmemory", size), ("CONFIG", "GET", "maxmemory"))),
-    *(tuple(line.split()) for line in (
-        "SET new x", "RPUSH waiting x", "INCR count", "XADD stream * a b", "HSET job a b",
-        "LPOP waiting", "BRPOP waiting 1", "ZPOPMIN delayed", "BZPOPMIN delayed 1",
-        "EXPIRE job 100", "PERSIST job", "XREADGROUP GROUP workers me STREAMS stream >",
-        "XAUTOCLAIM stream workers you 0 0 JUSTID", "XACK stream workers 1-1", "LREM waiting 1 c",
-        "HDEL job old", "GET new")),
-    *(("EVAL", script + ADD, 0) for script in (
-        "", "redis.call('llen', 'waiting')", "redis.call('lpop', 'waiting')",
-        "redis.call('del', 'missing')", "#!lua flags=allow-oom\n",
-        "#!lua\nredis.call('lpop', 'waiting')")),
+    *(
+        command
+        for size in ("50m", "50MB", "70000k", "70000kb", "60000000b", "1")
+        for command in (("CONFIG", "SET", "maxmemory", size), ("CONFIG", "GET", "maxmemory"))
+    ),
+    *(
+        tuple(line.split())
+        for line in (
+            "SET new x",
+            "RPUSH waiting x",
+            "INCR count",
+            "XADD stream * a b",
+            "HSET job a b",
+            "LPOP waiting",
+            "BRPOP waiting 1",
+            "ZPOPMIN delayed",
+            "BZPOPMIN delayed 1",
+            "EXPIRE job 100",
+            "PERSIST job",
+            "XREADGROUP GROUP workers me STREAMS stream >",
+            "XAUTOCLAIM stream workers you 0 0 JUSTID",
+            "XACK stream workers 1-1",
+            "LREM waiting 1 c",
+            "HDEL job old",
+            "GET new",
+        )
+    ),
+    *(
+        ("EVAL", script + ADD, 0)
+        for script in (
+            "",
+            "redis.call('llen', 'waiting')",
+            "redis.call('lpop', 'waiting')",
+            "redis.call('del', 'missing')",
+            "#!lua flags=allow-oom\n",
+            "#!lua\nredis.call('lpop', 'waiting')",
+        )
+    ),
     ("CONFIG", "SET", "maxmemory", "0"),
     ("SET", "new", "x"),
 ]
 
 
 def test_at_maxmemory_pops_succeed_and_other_writes_are_refused_as_in_redis(directory):
-    with Cluster(f"{directory}/cluster", count=1, settings=ONE_PARTITION) as cluster, \
-            real_redis(directory) as port:
+    with (
+        Cluster(f"{directory}/cluster", count=1, settings=ONE_PARTITION) as cluster,
+        real_redis(directory) as port,
+    ):
         ours, theirs = connect(cluster.start().nodes[1].resp), connect(port)
-        for line in ("RPUSH waiting a b c d e f g h i j k l m n", "ZADD delayed 1 a 2 b 3 c",
-                     "HSET job old 1 kept 1", "XADD stream 1-1 a b",
-                     "XGROUP CREATE stream workers 0"):
+        for line in (
+            "RPUSH waiting a b c d e f g h i j k l m n",
+            "ZADD delayed 1 a 2 b 3 c",
+            "HSET job old 1 kept 1",
+            "XADD stream 1-1 a b",
+            "XGROUP CREATE stream workers 0",
+        ):
             assert reply_to(ours, *line.split()) == reply_to(theirs, *line.split())
         for words in LIKE_REDIS:
             assert reply_to(ours, *words) == reply_to(theirs, *words), words
 
         # Redis refuses these.
         assert reply_to(ours, "CONFIG", "SET", "maxmemory", "1") == b"OK"
-        for line in ("LMOVE waiting active LEFT RIGHT", "RPOPLPUSH waiting active",
-                     "BLMOVE waiting active LEFT RIGHT 1", "BRPOPLPUSH waiting active 1"):
+        for line in (
+            "LMOVE waiting active LEFT RIGHT",
+            "RPOPLPUSH waiting active",
+            "BLMOVE waiting active LEFT RIGHT 1",
+            "BRPOPLPUSH waiting active 1",
+        ):
             assert isinstance(reply_to(ours, *line.split()), bytes), line
         assert reply_to(ours, "EVAL", "redis.call('rpoplpush', 'waiting', 'active')" + ADD, 0) == 1
 
@@ -181,16 +228,33 @@ def check_only_pushes_are_refused(port):
     wait_until(lambda: reply_to(client, "RPUSHX", "missing", "x") == "OOM")
     with pytest.raises(redis.OutOfMemoryError, match="seven eighths"):
         client.rpush("jobs", "x")
-    for line in ("LPUSH jobs x", "LPUSHX jobs x", "LINSERT jobs BEFORE job x",
-                 f"ONCE id{port} RPUSH jobs x", "KV.TXN THEN 3 RPUSH jobs x"):
+    for line in (
+        "LPUSH jobs x",
+        "LPUSHX jobs x",
+        "LINSERT jobs BEFORE job x",
+        f"ONCE id{port} RPUSH jobs x",
+        "KV.TXN THEN 3 RPUSH jobs x",
+    ):
         assert reply_to(client, *line.split()) == "OOM", line
-    for line in ("SET new x", "HSET hash a b", "ZADD zset 1 a", "XADD results * a b",
-                 "LSET jobs 0 job", "LMOVE jobs active LEFT LEFT", "RPOPLPUSH active jobs"):
+    for line in (
+        "SET new x",
+        "HSET hash a b",
+        "ZADD zset 1 a",
+        "XADD results * a b",
+        "LSET jobs 0 job",
+        "LMOVE jobs active LEFT LEFT",
+        "RPOPLPUSH active jobs",
+    ):
         client.execute_command(*line.split())
     assert client.eval("return redis.call('rpush', KEYS[1], 'x')", 1, f"scripted{port}") == 1
 
-    before, push, after = (client.pipeline(transaction=False).incr(port).rpush("jobs", "x")
-                           .incr(port).execute(raise_on_error=False))
+    before, push, after = (
+        client.pipeline(transaction=False)
+        .incr(port)
+        .rpush("jobs", "x")
+        .incr(port)
+        .execute(raise_on_error=False)
+    )
     assert (before, type(push), after) == (1, redis.OutOfMemoryError, 2)
     with pytest.raises(redis.OutOfMemoryError):
         client.pipeline().incr(port).rpush("jobs", "x").execute()
@@ -238,16 +302,25 @@ def test_allow_oom_scripts_fail_once_the_memory_reserve_is_used_up(directory):
         assert client.dbsize() > 20
 
 
-@pytest.mark.parametrize("line", [
-    pytest.param("LMOVE jobs NAME LEFT LEFT", marks=pytest.mark.soak),
-    "ONCE ID LMOVE jobs NAME LEFT LEFT", "KV.LIMIT NAME 9 1 1000000",
-    "XAUTOCLAIM stream group NAME 0 0 JUSTID"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        pytest.param("LMOVE jobs NAME LEFT LEFT", marks=pytest.mark.soak),
+        "ONCE ID LMOVE jobs NAME LEFT LEFT",
+        "KV.LIMIT NAME 9 1 1000000",
+        "XAUTOCLAIM stream group NAME 0 0 JUSTID",
+    ],
+)
 def test_commands_that_store_new_names_fail_once_the_memory_reserve_is_used_up(directory, line):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         client = connect(cluster.start().nodes[1].resp)
         client.execute_command("RPUSH", "jobs", *range(30_000))
-        for setup in ("XADD stream 1-1 a b", "XGROUP CREATE stream group 0",
-                      "XREADGROUP GROUP group first STREAMS stream >", "CONFIG SET maxmemory 1"):
+        for setup in (
+            "XADD stream 1-1 a b",
+            "XGROUP CREATE stream group 0",
+            "XREADGROUP GROUP group first STREAMS stream >",
+            "CONFIG SET maxmemory 1",
+        ):
             client.execute_command(*setup.split())
         with pytest.raises(redis.OutOfMemoryError):
             for number in range(25_000):
@@ -296,8 +369,11 @@ def test_fences_that_fill_the_memory_are_named_and_outlive_a_shorter_lifetime(di
         batch.execute()
         client.flushall()
         client.config_set("maxmemory", "1mb")
-        for refused in (lambda: client.set("new", 1), lambda: client.rpush("list", 1),
-                        lambda: client.eval("return redis.call('set', 'new', 1)", 0)):
+        for refused in (
+            lambda: client.set("new", 1),
+            lambda: client.rpush("list", 1),
+            lambda: client.eval("return redis.call('set', 'new', 1)", 0),
+        ):
             with pytest.raises(redis.ResponseError, match="5000 fences .* SET fence-lifetime"):
                 refused()
         assert "5000 fences" in node.client(30).put("/v1/kv/new", "1").body.decode()
@@ -313,8 +389,12 @@ def test_fences_that_fill_the_memory_are_named_and_outlive_a_shorter_lifetime(di
         cluster.start()
         client = redis.Redis(port=node.resp, db=3, socket_timeout=60)
         client.execute_command("FENCE", "short", 5, "SET", "key", "value")
-        cluster.wait(lambda: reply_to(client, "FENCE", "short", 4, "GET", "key") != b"value"
-                     and "the short fence is still there")
+        cluster.wait(
+            lambda: (
+                reply_to(client, "FENCE", "short", 4, "GET", "key") != b"value"
+                and "the short fence is still there"
+            )
+        )
         cluster.wait(lambda: client.info("memory")["fences"] != 5_000 and "a short fence is left")
         client = redis.Redis(port=node.resp, socket_timeout=60)
         assert "fenced off" in reply_to(client, "FENCE", f"0:{'x' * 200}", 4, "GET", "key")

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests pub/sub, client tracking and SENTINEL on three nodes, also while nodes are killed."""
+
 import json
 import re
 import socket
@@ -35,12 +36,14 @@ def home_leader(cluster):
         leaders.update(node.status()["groups"][1].get("leader") for node in cluster.running())
         is_agreed = len(leaders) == 1 and leaders <= {node.number for node in cluster.running()}
         return "" if is_agreed else f"they name {leaders}"
+
     cluster.wait(look)
     leader = cluster.nodes[leaders.pop()]
     return leader, [node for node in cluster.running() if node is not leader]
 
 
 # ---- subscribers --------------------------------------------------------------------------------
+
 
 def test_a_read_after_a_subscription_sees_the_write_whose_message_it_has_missed(directory):
     """Celery waits for a result in this way, over two connections."""
@@ -62,16 +65,23 @@ def test_a_read_after_a_subscription_sees_the_write_whose_message_it_has_missed(
 
 
 def test_a_subscription_does_not_prolong_a_read_at_a_node_without_a_quorum(directory, timed):
-    settings = {**ONE_PARTITION, "cluster.replication": 5,
-                "consensus.minority_reads": lambda number: number == 1}
+    settings = {
+        **ONE_PARTITION,
+        "cluster.replication": 5,
+        "consensus.minority_reads": lambda number: number == 1,
+    }
     with Cluster(directory, count=5, settings=settings) as cluster:
         lenient, strict, *others = cluster.start().nodes.values()
         lenient.client().insist("PUT", "/v1/kv/result", b"42")
         cluster.wait_healthy()
         for node in others:
             node.kill()
-        wait_until(lambda: "Quorate-Possibly-Old" in
-                   lenient.client(30).get("/v1/kv/result?timeout=500ms").headers)
+        wait_until(
+            lambda: (
+                "Quorate-Possibly-Old"
+                in lenient.client(30).get("/v1/kv/result?timeout=500ms").headers
+            )
+        )
         begin, subscribers, readers = time.monotonic(), [], []
         for node in lenient, strict:
             subscribers.append(Link(node, "ping"))
@@ -97,8 +107,11 @@ def test_messages_reach_the_subscribers_of_all_nodes(shared):
     assert plain.ask("ping") == ["pong", ""] and pattern.ask("ping") == "PONG"
     assert "Can't execute 'get'" in plain.ask("get a") and pattern.ask("get absent") is None
     listed = sender.ask("client list type pubsub").splitlines()
-    assert sorted(line[line.index(" sub="):][:20] for line in listed) == [
-        " sub=0 psub=0 ssub=1", " sub=0 psub=1 ssub=0", " sub=1 psub=0 ssub=0"]
+    assert sorted(line[line.index(" sub=") :][:20] for line in listed) == [
+        " sub=0 psub=0 ssub=1",
+        " sub=0 psub=1 ssub=0",
+        " sub=1 psub=0 ssub=0",
+    ]
     assert len({line.split()[0] for line in listed}) == 3
     assert plain.ask("reset") == "RESET"
     pattern.close()
@@ -115,6 +128,7 @@ def test_a_subscriber_gets_exactly_the_messages_whose_publish_counted_it(shared)
             link.send(*(f"publish race {number + n}" for n in range(4)))
             counted.extend([number + n for n in range(4) if link.read() == 1])
             number += 4
+
     publisher = threading.Thread(target=publish)
     publisher.start()
     got = []
@@ -135,12 +149,16 @@ def test_a_subscriber_gets_exactly_the_messages_whose_publish_counted_it(shared)
 
 
 @pytest.mark.parametrize("body", ["set {w}done 1", "exists {w}done"])
-@pytest.mark.parametrize("between, is_touched", [
-    (["set {w}lock 1", "del {w}lock"], True),
-    (["sadd {w}lock a", "spop {w}lock"], True),
-    (["set {w}lock 1", "pexpireat {w}lock 1"], True),
-    (["set {w}other 1", "del {w}other {w}lock"], False),
-    (["select 1", "set {w}lock 1", "del {w}lock"], False)])
+@pytest.mark.parametrize(
+    "between, is_touched",
+    [
+        (["set {w}lock 1", "del {w}lock"], True),
+        (["sadd {w}lock a", "spop {w}lock"], True),
+        (["set {w}lock 1", "pexpireat {w}lock 1"], True),
+        (["set {w}other 1", "del {w}other {w}lock"], False),
+        (["select 1", "set {w}lock 1", "del {w}lock"], False),
+    ],
+)
 def test_watch_detects_a_key_that_was_created_and_deleted(shared, body, between, is_touched):
     for node in shared.running():
         watcher = Link(node, "watch {w}lock")
@@ -182,9 +200,12 @@ def test_a_script_or_a_transaction_publishes_only_in_the_partition_of_the_channe
     link = Link(shared.running()[1], "subscribe ordered")
     client = redis.Redis(port=shared.running()[0].resp)
     script = "redis.call('set', KEYS[1], 1) return redis.pcall('publish', 'ordered', KEYS[1])"
-    ways = {"only publish": lambda key: client.eval(script, 1, key),
-            "hash to the same slot":
-            lambda key: client.pipeline().set(key, 1).publish("ordered", key).execute()}
+    ways = {
+        "only publish": lambda key: client.eval(script, 1, key),
+        "hash to the same slot": lambda key: (
+            client.pipeline().set(key, 1).publish("ordered", key).execute()
+        ),
+    }
     for error, send in ways.items():
         keys = [f"{error} {number}" for number in range(40)]
         for key in keys:
@@ -244,6 +265,7 @@ def test_a_congested_pipeline_goes_on_when_its_client_reads_again(shared):
 
     def unread():
         return max(map(int, re.findall(r"omem=(\d+)", other.ask("client list"))))
+
     shared.wait(lambda: "" if unread() >= 64 * megabyte else "not congested")
     assert [len(slow.read()) for _ in range(100)] == [megabyte] * 100
 
@@ -273,7 +295,8 @@ def test_subscriptions_need_no_log_writes_when_idle_and_expire_with_their_node(s
     sender = Link(steady.nodes[1])
 
     def commits():
-        return [group["commit"] for group in steady.nodes[1].status()["groups"][1:GROUPS + 1]]
+        return [group["commit"] for group in steady.nodes[1].status()["groups"][1 : GROUPS + 1]]
+
     until(steady, sender, "pubsub numsub idle", ["idle", 3])
     steady.wait_healthy()
     before = commits()
@@ -292,6 +315,7 @@ def test_subscriptions_need_no_log_writes_when_idle_and_expire_with_their_node(s
 
 # ---- tracking -----------------------------------------------------------------------------------
 
+
 def test_a_tracked_key_is_invalidated_by_a_write_at_any_node(shared):
     writer = Link(shared.nodes[1])
     reader = Link(shared.nodes[2], "hello 3", "client tracking on optin")
@@ -301,7 +325,10 @@ def test_a_tracked_key_is_invalidated_by_a_write_at_any_node(shared):
     prefixed = Link(shared.nodes[3], f"client tracking on bcast prefix t: redirect {number}")
     assert prefixed.ask("client getredir") == number
     assert [reader.ask(each) for each in ("get {t}a", "client caching yes", "get t:{t}")] == [
-        None, "OK", None]
+        None,
+        "OK",
+        None,
+    ]
     writer.ask("set {t}a 1")
     writer.ask("rpush t:{t} 1")
     assert reader.read() == ["invalidate", ["t:{t}"]]
@@ -312,8 +339,11 @@ def test_a_tracked_key_is_invalidated_by_a_write_at_any_node(shared):
 def test_a_tracking_client_is_notified_when_its_keyspace_is_dropped(shared, volatile):
     name, admin = f"dropped{volatile:d}", shared.nodes[1].client(60)
     assert admin.post("/v1/keyspaces", {"name": name, "volatile": volatile}).ok
-    readers = [Link(node, "hello 3", f"kv.use {name}", f"client tracking on {mode}", "get missing")
-               for node in shared.nodes.values() for mode in ("", "bcast prefix m")]
+    readers = [
+        Link(node, "hello 3", f"kv.use {name}", f"client tracking on {mode}", "get missing")
+        for node in shared.nodes.values()
+        for mode in ("", "bcast prefix m")
+    ]
     assert admin.call("DELETE", f"/v1/keyspaces/{name}").ok
     assert [reader.read() for reader in readers] == [["invalidate", None]] * len(readers)
 
@@ -347,12 +377,21 @@ def test_a_tracked_read_that_races_with_a_write_is_current_or_gets_invalidated(s
 
 # ---- SENTINEL and rights ------------------------------------------------------------------------
 
+
 def put_user(node, prefix, service="kv", rights=("read", "write")):
-    user = {"password": "correct horse battery", "grants": [
-        {"service": service, "prefix": prefix, "rights": rights}]}
-    urllib.request.urlopen(urllib.request.Request(
-        f"http://127.0.0.1:{node.http}/access/users/ada", json.dumps(user).encode(),
-        {"Authorization": f"Bearer {ROOT}"}, method="PUT"), timeout=60).close()
+    user = {
+        "password": "correct horse battery",
+        "grants": [{"service": service, "prefix": prefix, "rights": rights}],
+    }
+    urllib.request.urlopen(
+        urllib.request.Request(
+            f"http://127.0.0.1:{node.http}/access/users/ada",
+            json.dumps(user).encode(),
+            {"Authorization": f"Bearer {ROOT}"},
+            method="PUT",
+        ),
+        timeout=60,
+    ).close()
 
 
 @pytest.fixture
@@ -361,8 +400,12 @@ def guarded(directory, tmp_path, keep):
     token = tmp_path / "root.token"
     token.write_text(ROOT)
     token.chmod(0o600)
-    settings = {**STEADY, **WITH_SENTINEL, "access.control": True,
-                "access.root_token_file": str(token)}
+    settings = {
+        **STEADY,
+        **WITH_SENTINEL,
+        "access.control": True,
+        "access.root_token_file": str(token),
+    }
     with Cluster(directory, count=1, settings=settings) as cluster:
         cluster.nodes[1].start()
         cluster.wait(lambda: "" if cluster.nodes[1].ready() else "not ready")
@@ -374,8 +417,14 @@ def test_commands_without_keys_need_a_grant_in_the_keyspace(guarded):
     put_user(guarded.nodes[1], "x", "lock", ["read"])
     ada = Link(guarded.nodes[1])
     until(guarded, ada, 'auth ada "correct horse battery"', "OK")
-    for command in ("function list withcode", "function dump", "function stats", "script exists a",
-                    "pubsub numpat", "kv.txn then 1 ping"):
+    for command in (
+        "function list withcode",
+        "function dump",
+        "function stats",
+        "script exists a",
+        "pubsub numpat",
+        "kv.txn then 1 ping",
+    ):
         assert str(ada.ask(command)).startswith("-NOPERM"), command
     assert ada.ask("ping") == "PONG"
 
@@ -432,8 +481,11 @@ def test_sentinel_clients_fail_over_when_the_master_is_killed(directory, keep, t
         watcher = Link(others[0], "subscribe +switch-master", port=others[0].sentinel)
         by_pattern = Link(others[1], "psubscribe *", port=others[1].sentinel)
         sentinel = redis.sentinel.Sentinel(
-            [("127.0.0.1", node.sentinel) for node in (leader, *others)], min_other_sentinels=2,
-            sentinel_kwargs={"retry": None}, socket_timeout=60)
+            [("127.0.0.1", node.sentinel) for node in (leader, *others)],
+            min_other_sentinels=2,
+            sentinel_kwargs={"retry": None},
+            socket_timeout=60,
+        )
         client = sentinel.master_for("mymaster")
         assert client.set("kept", 1)
         leader.kill()
@@ -446,6 +498,10 @@ def test_sentinel_clients_fail_over_when_the_master_is_killed(directory, keep, t
         last, victim = (leader, follower) if the_last_leads else (follower, leader)
         time.sleep(2 if the_last_leads else 0)  # without requests, the group becomes idle
         victim.kill()
-        until(cluster, Link(last, port=last.sentinel), "sentinel get-master-addr-by-name mymaster",
-              None)
+        until(
+            cluster,
+            Link(last, port=last.sentinel),
+            "sentinel get-master-addr-by-name mymaster",
+            None,
+        )
         keep(cluster)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Fuzzes every command that a node lists, with random arguments, in pipelines and transactions,
 from clients that disconnect at random. No node may crash."""
+
 import contextlib
 import random
 import socket
@@ -8,10 +9,39 @@ import socket
 from cluster import STEADY, Cluster
 from redis_random import Connection, encoded
 
-WORDS = [b"k1", b"k2", b"{k1}x", b"0", b"0", b"1", b"1", b"2", b"-1", b"100", b"0.001", b"*", b"$",
-         b"+", b"-", b">", b"", b"on", b"nx", b"count", b"left", b"min", b"streams", b"group",
-         b"keyspace", b"pops", b"once", b"maxmemory-policy", b"notify-keyspace-events",
-         b"return redis.call('get', 'k1')", b"9223372036854775807"]
+WORDS = [
+    b"k1",
+    b"k2",
+    b"{k1}x",
+    b"0",
+    b"0",
+    b"1",
+    b"1",
+    b"2",
+    b"-1",
+    b"100",
+    b"0.001",
+    b"*",
+    b"$",
+    b"+",
+    b"-",
+    b">",
+    b"",
+    b"on",
+    b"nx",
+    b"count",
+    b"left",
+    b"min",
+    b"streams",
+    b"group",
+    b"keyspace",
+    b"pops",
+    b"once",
+    b"maxmemory-policy",
+    b"notify-keyspace-events",
+    b"return redis.call('get', 'k1')",
+    b"9223372036854775807",
+]
 
 
 def commands_of(port):

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """POST /v1/redis, the console's prompt, is a client of the Redis port like any other."""
+
 import json
 import socket
 
@@ -31,8 +32,11 @@ def secured(tmp_path_factory):
     path = tmp_path_factory.mktemp("secured")
     (path / "root.token").write_text(ROOT)
     (path / "root.token").chmod(0o600)
-    settings = {"access.control": True, "access.root_token_file": str(path / "root.token"),
-                "cluster.partitions": 1}
+    settings = {
+        "access.control": True,
+        "access.root_token_file": str(path / "root.token"),
+        "cluster.partitions": 1,
+    }
     with Cluster(path / "cluster", count=1, settings=settings) as made:
         made.nodes[1].start()
         made.wait(lambda: "" if made.nodes[1].ready() else "the node is not ready")
@@ -41,8 +45,9 @@ def secured(tmp_path_factory):
 
 def send(node, method, path, token=None, **options):
     headers = options.pop("headers", {}) | ({"Authorization": f"Bearer {token}"} if token else {})
-    return httpx.request(method, f"http://127.0.0.1:{node.http}{path}", headers=headers, timeout=60,
-                         **options)
+    return httpx.request(
+        method, f"http://127.0.0.1:{node.http}{path}", headers=headers, timeout=60, **options
+    )
 
 
 def prompt(node, line, token=None, **options):
@@ -57,7 +62,7 @@ def create_token(node, name, *grants):
 def reply_of_the_port(node, line, token):
     with socket.create_connection(("127.0.0.1", node.resp), timeout=60) as connection:
         connection.sendall(f"AUTH {token}\r\n{line}\r\nQUIT\r\n".encode())
-        return connection.makefile("rb").read()[len("+OK\r\n"):-len("+OK\r\n")]
+        return connection.makefile("rb").read()[len("+OK\r\n") : -len("+OK\r\n")]
 
 
 def audit_lines(node, user):
@@ -68,14 +73,17 @@ def audit_lines(node, user):
 def test_a_command_is_quoted_as_in_redis_cli_and_returns_its_reply(follower):
     assert prompt(follower, 'RPUSH list "a b" "\\xff\\r\\n" \'\'\n').content == b":3\r\n"
     assert prompt(follower, "LRANGE list 0 -1").content == (
-        b"*3\r\n$3\r\na b\r\n$3\r\n\xff\r\n\r\n$0\r\n\r\n")
+        b"*3\r\n$3\r\na b\r\n$3\r\n\xff\r\n\r\n$0\r\n\r\n"
+    )
     assert prompt(follower, "GET list").content.startswith(b"-WRONGTYPE")
     assert prompt(follower, "XREAD STREAMS absent 0").content == b"*-1\r\n"
     assert prompt(follower, "SET long " + "x" * 60_000).content == b"+OK\r\n"
 
 
-@pytest.mark.parametrize("body", ["", 'SET bad "1', "SET bad 1\nSET bad 2",
-                                  "*3\r\n$3\r\nSET\r\n$3\r\nbad\r\n$1\r\n1\r\n"])
+@pytest.mark.parametrize(
+    "body",
+    ["", 'SET bad "1', "SET bad 1\nSET bad 2", "*3\r\n$3\r\nSET\r\n$3\r\nbad\r\n$1\r\n1\r\n"],
+)
 def test_a_body_that_is_not_one_command_changes_nothing(follower, body):
     assert prompt(follower, body).status_code == 400
     assert prompt(follower, "EXISTS bad").content == b":0\r\n"
@@ -89,9 +97,24 @@ def test_a_command_runs_in_the_chosen_keyspace_or_not_at_all(follower):
 
 
 def test_commands_that_need_a_lasting_connection_are_refused(follower):
-    for line in ["subscribe a", "PSUBSCRIBE *", "SSUBSCRIBE a", "MONITOR", "MULTI", "WATCH a",
-                 "SELECT 1", "KV.USE db1", "KV.WATCH", "BLPOP a 0", "BZPOPMIN a 0", "HELLO 3",
-                 "XREAD BLOCK 0 STREAMS a $", "AUTH a b", "CLIENT REPLY OFF", "client tracking on"]:
+    for line in [
+        "subscribe a",
+        "PSUBSCRIBE *",
+        "SSUBSCRIBE a",
+        "MONITOR",
+        "MULTI",
+        "WATCH a",
+        "SELECT 1",
+        "KV.USE db1",
+        "KV.WATCH",
+        "BLPOP a 0",
+        "BZPOPMIN a 0",
+        "HELLO 3",
+        "XREAD BLOCK 0 STREAMS a $",
+        "AUTH a b",
+        "CLIENT REPLY OFF",
+        "client tracking on",
+    ]:
         response = prompt(follower, line)
         assert response.status_code == 400 and "lasting connection" in response.text, line
 
@@ -110,23 +133,33 @@ def test_a_waiting_command_ends_with_its_request_and_leaves_no_connection(cluste
 
     def expect_waiters(count):
         cluster.wait(
-            lambda: len(send(follower, "GET", "/v1/locks/door").json()["waiters"]) != count)
+            lambda: len(send(follower, "GET", "/v1/locks/door").json()["waiters"]) != count
+        )
 
     send(follower, "POST", "/v1/locks/door/acquire", json={"owner": "ada", "lease": "1h"})
     line = b"LOCK.ACQUIRE door EXCLUSIVE bob WAIT 600000"
     with socket.create_connection(("127.0.0.1", follower.http)) as connection:
-        connection.sendall(b"POST /v1/redis HTTP/1.1\r\nHost: localhost\r\n"
-                           b"Content-Length: %d\r\n\r\n%s" % (len(line), line))
+        connection.sendall(
+            b"POST /v1/redis HTTP/1.1\r\nHost: localhost\r\n"
+            b"Content-Length: %d\r\n\r\n%s" % (len(line), line)
+        )
         expect_waiters(1)
     expect_waiters(0)
     expect_clients(1)
 
 
-@pytest.mark.parametrize("headers", [
-    {"Origin": "http://evil.example"}, {"Origin": "null"}, {"Origin": "http://127.0.0.1:1"},
-    {"Sec-Fetch-Site": "cross-site"}, {"Sec-Fetch-Site": "same-site"},
-    # After DNS rebinding, the browser takes the node for the site of the page.
-    {"Host": "evil.example", "Origin": "http://evil.example", "Sec-Fetch-Site": "same-origin"}])
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"Origin": "http://evil.example"},
+        {"Origin": "null"},
+        {"Origin": "http://127.0.0.1:1"},
+        {"Sec-Fetch-Site": "cross-site"},
+        {"Sec-Fetch-Site": "same-site"},
+        # After DNS rebinding, the browser takes the node for the site of the page.
+        {"Host": "evil.example", "Origin": "http://evil.example", "Sec-Fetch-Site": "same-origin"},
+    ],
+)
 def test_a_foreign_page_cannot_run_a_command_without_access_control(follower, headers):
     assert prompt(follower, "SET forged 1", headers=headers).status_code == 403
     assert send(follower, "GET", "/v1/redis", content="SET forged 1").status_code == 405
@@ -154,24 +187,43 @@ def test_a_user_with_a_password_gets_its_home_keyspace(secured):
 
 
 SCRIPT = 'EVAL "return redis.call(unpack(ARGV))" 0'
-LINES = ["GET app:1", "SET app:1 x", "SET other x", "KEYS *", "FLUSHDB", f"{SCRIPT} SET other x",
-         f"{SCRIPT} FLUSHALL", "READ EVENTUAL SORT_RO app:2", "SCRIPT FLUSH", "ACL USERS",
-         "CLIENT KILL ID 999999", "CONFIG SET maxmemory 0", "LOCK.BREAK door"]
+LINES = [
+    "GET app:1",
+    "SET app:1 x",
+    "SET other x",
+    "KEYS *",
+    "FLUSHDB",
+    f"{SCRIPT} SET other x",
+    f"{SCRIPT} FLUSHALL",
+    "READ EVENTUAL SORT_RO app:2",
+    "SCRIPT FLUSH",
+    "ACL USERS",
+    "CLIENT KILL ID 999999",
+    "CONFIG SET maxmemory 0",
+    "LOCK.BREAK door",
+]
 
 
-@pytest.mark.parametrize("name, grant, denials_min", [
-    ("reader", {"service": "kv", "rights": ["read"]}, 7),
-    ("prefix", WRITER | {"prefix": "app:"}, 7),
-    ("careful", WRITER | {"deny": ["dangerous"]}, 7),
-    ("writer", WRITER, 3)])
+@pytest.mark.parametrize(
+    "name, grant, denials_min",
+    [
+        ("reader", {"service": "kv", "rights": ["read"]}, 7),
+        ("prefix", WRITER | {"prefix": "app:"}, 7),
+        ("careful", WRITER | {"deny": ["dangerous"]}, 7),
+        ("writer", WRITER, 3),
+    ],
+)
 def test_rights_denials_and_the_audit_log_are_those_of_the_port(secured, name, grant, denials_min):
     replies, logs = [], []
-    for user, run in ((f"{name}-port", reply_of_the_port),
-                      (f"{name}-prompt", lambda *arguments: prompt(*arguments).content)):
+    for user, run in (
+        (f"{name}-port", reply_of_the_port),
+        (f"{name}-prompt", lambda *arguments: prompt(*arguments).content),
+    ):
         token = create_token(secured, user, grant)
         prompt(secured, "FLUSHALL", ROOT)
-        replies.append([run(secured, line, token).replace(user.encode(), b"USER")
-                        for line in LINES])
+        replies.append(
+            [run(secured, line, token).replace(user.encode(), b"USER") for line in LINES]
+        )
         lines = audit_lines(secured, user)
         assert all(line["peer"].startswith("127.0.0.1:") for line in lines)
         logs.append([(line["action"], line["outcome"]) for line in lines])
@@ -186,9 +238,16 @@ def test_a_node_without_a_redis_port_runs_no_command(directory):
         assert "no Redis port" in prompt(made.start().nodes[1], "PING").text
 
 
-@pytest.mark.parametrize("line, advice", [
-    ("BGSAVE", "quorate backup"), ("dump a", "quorate kv export"), ("SWAPDB 0 1", "MOVE"),
-    ("JSON.GET a", "modules"), ("MODULE LOAD a", "modules")])
+@pytest.mark.parametrize(
+    "line, advice",
+    [
+        ("BGSAVE", "quorate backup"),
+        ("dump a", "quorate kv export"),
+        ("SWAPDB 0 1", "MOVE"),
+        ("JSON.GET a", "modules"),
+        ("MODULE LOAD a", "modules"),
+    ],
+)
 def test_an_unsupported_command_names_an_alternative(follower, line, advice):
     with pytest.raises(redis.ResponseError, match=f"^unknown (sub)?command .*{advice}"):
         redis.Redis(port=follower.resp).execute_command(*line.split())

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Redis and a cluster get the same random commands; their replies, notifications and keys agree."""
+
 import pathlib
 import random
 import re
@@ -11,8 +12,15 @@ import pytest
 from cluster import Cluster
 from redis_families_7_4 import FAMILIES as CHANGED
 from redis_families_newer import FAMILIES as NEWER
-from redis_random import (ONE_GROUP, Comparison, Connection, encoded, load_families, real_redis,
-                          version_at)
+from redis_random import (
+    ONE_GROUP,
+    Comparison,
+    Connection,
+    encoded,
+    load_families,
+    real_redis,
+    version_at,
+)
 from redis_servers import connect, redis_7_0, redis_7_4, redis_8_8
 
 
@@ -23,8 +31,11 @@ def ports(tmp_path_factory):
     percents = random.sample([0, 1, 75], 3)
     print("storage.spill_memory_percent of each node:", percents)
     memory_limit = f"{random.randint(256, 1_024)}MiB"
-    settings = {**ONE_GROUP, "memory.state_max": memory_limit,
-                "storage.spill_memory_percent": lambda number: percents[number - 1]}
+    settings = {
+        **ONE_GROUP,
+        "memory.state_max": memory_limit,
+        "storage.spill_memory_percent": lambda number: percents[number - 1],
+    }
     with Cluster(directory / "nodes", settings=settings) as cluster, real_redis(directory) as port:
         yield cluster.start().nodes[2].resp, port
         cluster.wait_healthy()  # also compares the replicas
@@ -64,35 +75,56 @@ def test_commands_changed_since_redis_7_0_agree_with_redis_7_4(ports_7_4, family
 def large_collection(chance, key, command, element):
     """The sizes are around the limits of the compact forms and of a batch of rows."""
     size, padding = chance.choice((100, 129, 257, 600, 1_500)), "x" * chance.choice((0, 0, 300))
-    elements = (element.format(member=f"m{number}{padding}", score=number % 50)
-                for number in chance.sample(range(2_000), size))
+    elements = (
+        element.format(member=f"m{number}{padding}", score=number % 50)
+        for number in chance.sample(range(2_000), size)
+    )
     return f"DEL {key}", f"{command} {key} {' '.join(elements)}"
 
 
 def bulk_commands(chance):
     def span(size):
         return "{} {}".format(*sorted(chance.choices(range(size), k=2)))
+
     for key in "ab":
         yield from large_collection(chance, f"s{key}", "SADD", "{member}")
         yield from large_collection(chance, f"z{key}", "ZADD", "{score} {member}")
     for name in ("UNION", "INTER", "DIFF"):
-        yield from (f"S{name}STORE s sa sb", "SORT s ALPHA", f"Z{name} 2 za zb WITHSCORES",
-                    f"Z{name}STORE z 3 za zb sa", "ZRANGE z 0 -1 WITHSCORES")
-    for change in (f"ZREMRANGEBYRANK z {span(600)}", f"ZREMRANGEBYSCORE z {span(50)}",
-                   f"ZRANGESTORE z z {span(600)} REV"):
+        yield from (
+            f"S{name}STORE s sa sb",
+            "SORT s ALPHA",
+            f"Z{name} 2 za zb WITHSCORES",
+            f"Z{name}STORE z 3 za zb sa",
+            "ZRANGE z 0 -1 WITHSCORES",
+        )
+    for change in (
+        f"ZREMRANGEBYRANK z {span(600)}",
+        f"ZREMRANGEBYSCORE z {span(50)}",
+        f"ZRANGESTORE z z {span(600)} REV",
+    ):
         # ZRANGE reads the rows by score, and ZUNION those by member.
         yield from ("COPY za z REPLACE", change, "ZRANGE z 0 -1", "ZUNION 1 z WITHSCORES")
     yield from large_collection(chance, "la", "RPUSH", "{member} {score}")
     for change in ("LLEN l", "LREM l 0 7", "LPUSH l a b c"):
-        yield from ("COPY la l REPLACE", change, f"LTRIM l {span(chance.choice((4, 1_200)))}",
-                    "LRANGE l 0 -1", "LINDEX l 70")
+        yield from (
+            "COPY la l REPLACE",
+            change,
+            f"LTRIM l {span(chance.choice((4, 1_200)))}",
+            "LRANGE l 0 -1",
+            "LINDEX l 70",
+        )
     yield from ("DEL x", "XGROUP CREATE x g 0 MKSTREAM")
     yield from (f"XADD x {number} field {number}" for number in range(1, 600))
     for consumer in "abca":
         yield f"XREADGROUP GROUP g {consumer} COUNT {chance.choice((9, 270))} STREAMS x >"
-    for change in ("XGROUP DELCONSUMER x g a", f"XTRIM x MINID {chance.randrange(400)}",
-                   f"XTRIM x MAXLEN {chance.randrange(200)}", "XGROUP DELCONSUMER x g b",
-                   "XGROUP DESTROY x g", "XGROUP CREATE x g 0"):
+    for change in (
+        "XGROUP DELCONSUMER x g a",
+        f"XTRIM x MINID {chance.randrange(400)}",
+        f"XTRIM x MAXLEN {chance.randrange(200)}",
+        "XGROUP DELCONSUMER x g b",
+        "XGROUP DESTROY x g",
+        "XGROUP CREATE x g 0",
+    ):
         yield from (change, "XLEN x", "XRANGE x - +", "XPENDING x g")
 
 
@@ -120,8 +152,12 @@ def counters(server):
 
 
 def test_info_counters_match_redis_7_4_after_each_command(ports_7_4):
-    script = ("eval", "redis.call('getex', 'a') redis.pcall('lpop', 'a') redis.call('get', 'b') "
-                      "redis.call('object', 'encoding', 'a') redis.call('get', 'a')", "0")
+    script = (
+        "eval",
+        "redis.call('getex', 'a') redis.pcall('lpop', 'a') redis.call('get', 'b') "
+        "redis.call('object', 'encoding', 'a') redis.call('get', 'a')",
+        "0",
+    )
     lines = """set a 1; getex a; getex b; getset a 2; set a 3 get; set c 1; copy a c replace
         getdel c; bitop and c a b; bitfield a get u1 0; bitfield c set u1 0 1; memory usage a
         sadd s 1 2; sunionstore t s b; sort s by w* store l; sort_ro s get w*; object encoding s
@@ -151,8 +187,10 @@ def test_hit_and_miss_counters_match_redis_7_4_for_random_commands(ports_7_4, fa
             commands = step.commands(comparison.chance)
             for server in comparison.servers:
                 server.socket.sendall(encoded(commands))
-            failures = [[server.receive().startswith(b"-") for _ in commands]
-                        for server in comparison.servers]
+            failures = [
+                [server.receive().startswith(b"-") for _ in commands]
+                for server in comparison.servers
+            ]
             if failures[0] != failures[1]:
                 comparison.send_lines("FLUSHALL")  # the data may differ now
             counted = counters(ours)[0], counters(theirs)[0]
@@ -166,8 +204,10 @@ def command_table(port):
     connection = Connection(port)
     with connection.socket:
         rows = [row for top in connection.ask("COMMAND") for row in (top, *top[9])]
-    return {row[0]: (row[1], row[3:6], flags & {*row[2]}, row[3] and "+noscript" in row[2])
-            for row in rows}
+    return {
+        row[0]: (row[1], row[3:6], flags & {*row[2]}, row[3] and "+noscript" in row[2])
+        for row in rows
+    }
 
 
 def test_command_metadata_matches_redis_7_4(ports_7_4):

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Pipelined transactions on one connection to a follower: the cases that need real nodes. The
 others are in src/resp/client/shared_batch_test.cc."""
+
 import json
 import re
 
@@ -38,6 +39,7 @@ def send(connection, *transactions):
 def test_transactions_share_entries_of_the_log(shared, connection):
     def entries():
         return sum(row["commit"] for row in shared.leader().status(60)["groups"][1:])
+
     before = entries()
     assert send(connection, *["INCR a;INCR b"] * 200)() == [[n, n] for n in range(1, 201)]
     assert entries() - before < 100
@@ -65,8 +67,9 @@ def test_a_killed_script_undoes_only_its_own_transaction(shared, connection):
 def test_only_a_transaction_without_writes_may_have_a_large_reply(connection):
     assert connection.ask(f"SETRANGE large {6 * MEBIBYTE - 1} x") == 6 * MEBIBYTE
     reads = "GET large;GET large;GET large"
-    before, read, written, after = send(connection, "INCR count", reads, reads + ";INCR count",
-                                        "INCR count")()
+    before, read, written, after = send(
+        connection, "INCR count", reads, reads + ";INCR count", "INCR count"
+    )()
     assert (before, after) == ([1], [2]) and written.startswith("-TOOLARGE ")
     assert [len(value) for value in read] == [6 * MEBIBYTE] * 3
 
@@ -98,7 +101,7 @@ def test_exec_and_the_log_name_an_error_that_redis_does_not_have(shared, connect
     refused, unknown = send(connection, f"SET k {value};" * 4 + "NOSUCH", "NOSUCH")()
     assert refused.startswith("-EXECABORT Transaction discarded because of: TOOLARGE a transaction")
     assert unknown == "-EXECABORT Transaction discarded because of previous errors."
-    oversized, = send(connection, "SET k " + value * 5)()
+    (oversized,) = send(connection, "SET k " + value * 5)()
     assert oversized.startswith("-EXECABORT Transaction discarded because of: TOOLARGE a command")
     logs = "".join(node.log_text() for node in shared.running())
     assert re.search(r'transaction_refused client=\S+ reason="TOOLARGE a transaction', logs)

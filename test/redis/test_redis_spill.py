@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Values move to disk when memory is short, and only the time of a request shows it."""
+
 import contextlib
 import os
 import random
@@ -19,8 +20,14 @@ from waiting import wait_until
 
 MIB = 1 << 20
 LIMIT, JOB_BYTES, BATCH = 16 * MIB, 4_096, 64
-SETTINGS = {**STEADY, "cluster.groups": 1, "cluster.partitions": 1, "memory.state_max": "16MiB",
-            "storage.segment_bytes": "4MiB", "storage.snapshot_log_bytes": "8MiB"}
+SETTINGS = {
+    **STEADY,
+    "cluster.groups": 1,
+    "cluster.partitions": 1,
+    "memory.state_max": "16MiB",
+    "storage.segment_bytes": "4MiB",
+    "storage.snapshot_log_bytes": "8MiB",
+}
 WITH_SNAPSHOTS = {**SETTINGS, "storage.snapshot_state_percent": 50}
 
 
@@ -44,6 +51,7 @@ def push_until_refused(node):
     def measurement():
         memory = client.info("memory")
         return memory["used_memory"], memory["spilled_bytes"]
+
     client = connect(node)
     for first in range(0, 20 * LIMIT // JOB_BYTES, BATCH):
         before = measurement()
@@ -65,7 +73,8 @@ def assert_jobs(client, count):
     assert client.llen("jobs") == count
     for first in range(0, count, 1_024):
         assert client.lrange("jobs", first, first + 1_023) == list(
-            map(job, range(first, min(count, first + 1_024))))
+            map(job, range(first, min(count, first + 1_024)))
+        )
 
 
 def wait_until_spilled(node, mebibytes):
@@ -85,8 +94,11 @@ def test_a_backlog_of_four_memory_limits_survives_kills_a_transfer_and_a_restore
         for node in nodes.values():
             wait_until_spilled(node, 48)
             wait_until(lambda node=node: metric(node, "quorate_state_bytes") < LIMIT)
-        subprocess.run([BINARY, "backup", backup, "--node", f"127.0.0.1:{nodes[1].http}"],
-                       check=True, timeout=300)
+        subprocess.run(
+            [BINARY, "backup", backup, "--node", f"127.0.0.1:{nodes[1].http}"],
+            check=True,
+            timeout=300,
+        )
         client = connect(nodes[2])
         for first in range(0, count, 1_024):
             assert client.lpop("jobs", 1_024) == list(map(job, range(first, first + 1_024)))
@@ -95,8 +107,9 @@ def test_a_backlog_of_four_memory_limits_survives_kills_a_transfer_and_a_restore
     # A restore spills beyond the spill limit, and the node then refuses producers.
     with Cluster(f"{directory}/target", 1, {**SETTINGS, "storage.spill_max": "8MiB"}) as cluster:
         node = cluster.start().nodes[1]
-        subprocess.run([BINARY, "restore", backup, "--node", f"127.0.0.1:{node.http}"],
-                       check=True, timeout=300)
+        subprocess.run(
+            [BINARY, "restore", backup, "--node", f"127.0.0.1:{node.http}"], check=True, timeout=300
+        )
         assert_jobs(connect(node), count)
         wait_until_spilled(node, 40)
         assert push_until_refused(node) == 0
@@ -161,8 +174,10 @@ def test_a_damaged_spill_file_ends_the_node_and_a_restart_repairs_it(directory):
     with Cluster(directory, 1, SETTINGS) as cluster:
         node = cluster.start().nodes[1]
         count = push(connect(node), 32)
-        for damage in (lambda file: os.pwrite(file, bytes(MIB), MIB),
-                       lambda file: os.ftruncate(file, MIB)):
+        for damage in (
+            lambda file: os.pwrite(file, bytes(MIB), MIB),
+            lambda file: os.ftruncate(file, MIB),
+        ):
             wait_until_spilled(node, 16)
             with spill_files(node)[0].open("r+b") as file:
                 damage(file.fileno())
@@ -193,12 +208,18 @@ def test_a_node_answers_while_its_commands_wait_for_a_slow_disk(directory):
         set_strings(client, 8_192)
         wait_until_spilled(node, 16)
         machines[node].make_cold_reads_take(0.003)
-        batches = [[f"key{number}" for number in range(first, first + 512)]
-                   for first in (0, 1_024, 2_048, 3_072)]
+        batches = [
+            [f"key{number}" for number in range(first, first + 512)]
+            for first in (0, 1_024, 2_048, 3_072)
+        ]
         conditions = [word for key in batches[3] for word in ("IF", key, "VALUE", "!=", "other")]
         script = "for _, key in ipairs(KEYS) do redis.call('get', key) end"
-        for command in (["MGET", *batches[0]], ["EVAL", script, 512, *batches[1]],
-                        ["DEL", *batches[2]], ["KV.TXN", *conditions, "THEN", 2, "EXISTS", "key0"]):
+        for command in (
+            ["MGET", *batches[0]],
+            ["EVAL", script, 512, *batches[1]],
+            ["DEL", *batches[2]],
+            ["KV.TXN", *conditions, "THEN", 2, "EXISTS", "key0"],
+        ):
             drop_page_cache(node)
             sender = threading.Thread(target=client.execute_command, args=command)
             sender.start()
@@ -237,8 +258,14 @@ def test_the_other_nodes_take_over_from_a_leader_that_hangs_in_a_cold_read(direc
 
 @pytest.fixture
 def disk_of_300_mib(tmp_path):
-    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=300m", "tmpfs", tmp_path],
-                      capture_output=True, check=False).returncode != 0:
+    if (
+        subprocess.run(
+            ["mount", "-t", "tmpfs", "-o", "size=300m", "tmpfs", tmp_path],
+            capture_output=True,
+            check=False,
+        ).returncode
+        != 0
+    ):
         pytest.skip("unsupported here: cannot mount (root can)")
     yield tmp_path
     subprocess.run(["umount", "--lazy", tmp_path], check=True)
@@ -246,7 +273,8 @@ def disk_of_300_mib(tmp_path):
 
 @pytest.mark.soak
 def test_the_default_limit_is_reached_before_the_disk_reserve_and_a_full_disk_loses_nothing(
-        directory, disk_of_300_mib):
+    directory, disk_of_300_mib
+):
     with Cluster(directory, 1, SETTINGS, data={1: disk_of_300_mib / "data"}) as cluster:
         node = cluster.start().nodes[1]
         count = push_until_refused(node)
@@ -283,7 +311,10 @@ def test_spilled_values_count_as_memory_until_the_upgrade_is_finalized(directory
         node.binary = BINARY
         cluster.start()
         assert push_until_refused(node) * JOB_BYTES < LIMIT
-        subprocess.run([BINARY, "cluster", "upgrade", "finalize", "--node",
-                        f"127.0.0.1:{node.http}"], check=True, timeout=60)
+        subprocess.run(
+            [BINARY, "cluster", "upgrade", "finalize", "--node", f"127.0.0.1:{node.http}"],
+            check=True,
+            timeout=60,
+        )
         wait_until(lambda: accepts_push(connect(node)))
         push(connect(node), 32)

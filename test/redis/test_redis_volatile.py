@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Volatile keyspaces and local reads (docs/decisions/volatile.md)."""
+
 import itertools
 import json
 import os
@@ -25,8 +26,9 @@ DROPPED = "NOTFOUND the keyspace was dropped [keyspace_dropped]"
 
 def run(cluster, *words):
     nodes = ",".join(f"127.0.0.1:{node.http}" for node in cluster.running())
-    return subprocess.run([BINARY, *words, "--node", nodes], capture_output=True, text=True,
-                          timeout=120, check=False)
+    return subprocess.run(
+        [BINARY, *words, "--node", nodes], capture_output=True, text=True, timeout=120, check=False
+    )
 
 
 def quorate(cluster, *words):
@@ -77,14 +79,16 @@ def follower_of(cluster, keyspace):
 
 # ---- commands -----------------------------------------------------------------------------------
 
+
 @pytest.mark.parametrize("local_reads", ["off", "on"])
 def test_random_commands_agree_with_redis(shared, pages, tmp_path, rounds, local_reads):
     quorate(shared, "keyspace", "configure", pages, "--local-reads", local_reads)
     with real_redis(tmp_path) as port:
         is_installed = version_at(port)[:2] == (7, 0)
     with real_redis(tmp_path, program=None if is_installed else redis_7_0()) as port:
-        Comparison((follower_of(shared, pages).resp, port), random.getrandbits(32),
-                   keyspace=pages).run(rounds(100_000, 10_000))
+        Comparison(
+            (follower_of(shared, pages).resp, port), random.getrandbits(32), keyspace=pages
+        ).run(rounds(100_000, 10_000))
 
 
 def test_transactions_scripts_and_scans_work_at_every_node(shared, pages):
@@ -131,8 +135,9 @@ def test_messages_blocked_pops_and_invalidations_reach_every_node(shared, pages)
         assert popper.read_response() == [b"list", b"job"]
 
         tracker = use(node, pages, protocol=3).connection_pool.make_connection()
-        tracker.send_packed_command(tracker.pack_commands([("CLIENT", "TRACKING", "ON"),
-                                                           ("EXISTS", "key")]))
+        tracker.send_packed_command(
+            tracker.pack_commands([("CLIENT", "TRACKING", "ON"), ("EXISTS", "key")])
+        )
         assert [tracker.read_response() for _ in range(2)] == [b"OK", 0]
         tracker._parser.set_invalidation_push_handler(lambda message: message)
         assert writer.set("key", 1) and writer.delete("key")
@@ -159,9 +164,11 @@ def test_a_drop_ends_blocked_commands_and_no_read_misses_the_new_keyspace(shared
 def test_unsupported_features_get_an_error_that_says_why(shared, pages):
     node = follower_of(shared, pages)
     http, query = node.client(30), f"?keyspace={pages}"
-    for answer in (http.get(f"/v1/kv:watch{query}&prefix=a"),
-                   http.post(f"/v1/kv:create_index{query}", {"index": "n", "field": "n"}),
-                   http.put(f"/v1/kv/key{query}&fence=lock=1", "value")):
+    for answer in (
+        http.get(f"/v1/kv:watch{query}&prefix=a"),
+        http.post(f"/v1/kv:create_index{query}", {"index": "n", "field": "n"}),
+        http.put(f"/v1/kv/key{query}&fence=lock=1", "value"),
+    ):
         assert answer.status == 400 and b"a volatile keyspace does not support" in answer.body
     with pytest.raises(redis.ResponseError, match="volatile keyspace"):
         use(node, pages).waitaof(1, 0, 0)
@@ -214,9 +221,11 @@ def test_a_url_selects_a_declared_volatile_keyspace(tmp_path):
         grants = ["writer"]
         keyspace = "cache"
     """
-    settings = {"access.control": True,
-                "access.root_token_file": private(tmp_path / "token", ROOT_TOKEN),
-                "declarations": private(tmp_path / "declarations", declarations)}
+    settings = {
+        "access.control": True,
+        "access.root_token_file": private(tmp_path / "token", ROOT_TOKEN),
+        "declarations": private(tmp_path / "declarations", declarations),
+    }
     with Cluster(tmp_path / "cluster", 1, settings) as cluster:
         node = cluster.nodes[1]
         node.start()
@@ -227,6 +236,7 @@ def test_a_url_selects_a_declared_volatile_keyspace(tmp_path):
 
 
 # ---- memory and disk ----------------------------------------------------------------------------
+
 
 def test_a_quota_evicts_by_default_and_refuses_without_a_policy(shared, pages):
     quorate(shared, "keyspace", "configure", pages, "--keys-max", "100")
@@ -256,8 +266,15 @@ def test_the_memory_limit_evicts_volatile_keys_and_no_durable_ones(directory):
 
 def test_no_value_reaches_a_disk_or_a_backup_and_the_settings_do(cluster, tmp_path):
     def is_stored(value):
-        files = [*tmp_path.iterdir(), *(file for node in cluster.running()
-                                        for file in node.data.rglob("*") if file.is_file())]
+        files = [
+            *tmp_path.iterdir(),
+            *(
+                file
+                for node in cluster.running()
+                for file in node.data.rglob("*")
+                if file.is_file()
+            ),
+        ]
         return any(value in file.read_bytes() for file in files)
 
     def check_settings_without_values(nodes):
@@ -265,6 +282,7 @@ def test_no_value_reaches_a_disk_or_a_backup_and_the_settings_do(cluster, tmp_pa
         assert client.dbsize() == 0 and client.info("persistence")["volatile_keyspace"]
         assert client.config_get("maxmemory-policy") == {"maxmemory-policy": "allkeys-lfu"}
         assert use(nodes.nodes[2], "default").get("order") == kept
+
     secret, kept = os.urandom(200), os.urandom(200)
     create(cluster, "pages", volatile=True, keys_max=1_000)
     client = use(cluster.nodes[1], "pages")
@@ -285,6 +303,7 @@ def test_no_value_reaches_a_disk_or_a_backup_and_the_settings_do(cluster, tmp_pa
 
 # ---- leaders ------------------------------------------------------------------------------------
 
+
 def test_a_transfer_empties_the_partition_and_is_reported(steady):
     create(steady.wait_settled(), "pages", volatile=True)
     group, client = group_of(steady, "pages"), use(steady.nodes[1], "pages")
@@ -301,6 +320,7 @@ def test_a_transfer_empties_the_partition_and_is_reported(steady):
 def test_balancing_leaves_the_leaders_of_volatile_partitions_alone(steady):
     def leaders():
         return [steady.leader(group).number for group in range(1, GROUPS + 1)]
+
     create(steady.wait_settled(), "pages", volatile=True, partitions=GROUPS)
     assert steady.nodes[3].stop() == 0
     steady.nodes[3].start()
@@ -321,16 +341,24 @@ def test_the_check_for_stale_values_finds_a_value_that_returns():
     assert not find_stale([old, new._replace(end=4.5), late])
 
 
-@pytest.mark.parametrize("settings", [
-    pytest.param({"volatile": True}, marks=pytest.mark.soak),
-    {"volatile": True, "local_reads": True}, {"local_reads": True}], ids="+".join)
+@pytest.mark.parametrize(
+    "settings",
+    [
+        pytest.param({"volatile": True}, marks=pytest.mark.soak),
+        {"volatile": True, "local_reads": True},
+        {"local_reads": True},
+    ],
+    ids="+".join,
+)
 def test_no_value_is_stale_across_partitions_pauses_and_crashes(directory, keep, rounds, settings):
     with Network(3) as network, Cluster(directory, network=network) as cluster:
         create(cluster.start(), "pages", **settings)
         group = group_of(cluster, "pages")
-        faults = [(lambda node: network.isolate(node.number), lambda _: network.heal()),
-                  (lambda node: node.pause(), lambda node: node.resume()),
-                  (lambda node: node.kill(), lambda node: node.start())]
+        faults = [
+            (lambda node: network.isolate(node.number), lambda _: network.heal()),
+            (lambda node: node.pause(), lambda node: node.resume()),
+            (lambda node: node.kill(), lambda node: node.start()),
+        ]
         victims = (cluster.leader, lambda it: cluster.followers(it)[0])
         with StalenessCheck(cluster, "pages") as check:
             for (inject, repair), victim in itertools.product(faults * rounds(10), victims):
@@ -351,29 +379,45 @@ def test_a_volatile_keyspace_works_without_leases(directory):
 
 # ---- local reads --------------------------------------------------------------------------------
 
-@pytest.mark.parametrize("keyspace, db", [("default", 0), ("default", 3), ("flags", 0),
-                                          ("flags", 3)])
+
+@pytest.mark.parametrize(
+    "keyspace, db", [("default", 0), ("default", 3), ("flags", 0), ("flags", 3)]
+)
 def test_local_reads_are_served_by_a_follower_and_see_every_write(shared, keyspace, db):
     def is_local(read):
         before = metric(follower, "quorate_cache_hits_total")
         read()
         return metric(follower, "quorate_cache_hits_total") > before
+
     if keyspace != "default":
         create(shared, keyspace := f"{keyspace}{db}")
     follower, other = shared.followers(group_of(shared, keyspace))
-    reader, writer = (use(node, keyspace, single_connection_client=True)
-                      for node in (follower, other))
+    reader, writer = (
+        use(node, keyspace, single_connection_client=True) for node in (follower, other)
+    )
     assert reader.select(db) and writer.select(db) and writer.set("a", 0)
     name = f"{keyspace}:db{db}".removeprefix("default:") if db else keyspace
     http = follower.client(30)
-    reads = [lambda: reader.get("a"), lambda: reader.mget("a", "none")[0],
-             lambda: (answer := http.get(f"/v1/kv/a?keyspace={name}")).ok and answer.body or None]
+    reads = [
+        lambda: reader.get("a"),
+        lambda: reader.mget("a", "none")[0],
+        lambda: (answer := http.get(f"/v1/kv/a?keyspace={name}")).ok and answer.body or None,
+    ]
     assert not any(is_local(read) for read in reads * 2)
     quorate(shared, "keyspace", "configure", keyspace, "--local-reads", "on")
-    for write, value in (("SET a 1", b"1"), ("APPEND a 2", b"12"), ("RENAME a b", None),
-                         ("EVAL redis.call('rename','b','a') 0", b"12"), ("MOVE a 5", None),
-                         ("MSET a 3 b 4", b"3"), ("FLUSHDB ASYNC", None), ("SET a 5", b"5"),
-                         ("PEXPIRE a 0", None), ("SET a 6", b"6"), ("FLUSHALL", None)):
+    for write, value in (
+        ("SET a 1", b"1"),
+        ("APPEND a 2", b"12"),
+        ("RENAME a b", None),
+        ("EVAL redis.call('rename','b','a') 0", b"12"),
+        ("MOVE a 5", None),
+        ("MSET a 3 b 4", b"3"),
+        ("FLUSHDB ASYNC", None),
+        ("SET a 5", b"5"),
+        ("PEXPIRE a 0", None),
+        ("SET a 6", b"6"),
+        ("FLUSHALL", None),
+    ):
         for read in reads:
             wait_until(lambda it=read: is_local(it))
         writer.execute_command(*write.split())

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """The application in the client pod of test_kubernetes.py. Each command ends by printing JSON.
 
-    write LIST      appends numbers until standard input is closed; prints the acknowledged ones
-    jobs FOLDER     does the same with Celery jobs, and also prints those that have not run
-    read LIST...    prints the numbers in each list
-    nodes           prints the run ids of the nodes that 20 new connections reach
-    pods NAME...    prints the names of these pods by the run ids of their nodes
+write LIST      appends numbers until standard input is closed; prints the acknowledged ones
+jobs FOLDER     does the same with Celery jobs, and also prints those that have not run
+read LIST...    prints the numbers in each list
+nodes           prints the run ids of the nodes that 20 new connections reach
+pods NAME...    prints the names of these pods by the run ids of their nodes
 """
+
 import contextlib
 import itertools
 import json

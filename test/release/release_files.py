@@ -3,6 +3,7 @@
 
 QUORATE_PACKAGES names a directory that ./dev package has written. Without it, they are built.
 """
+
 import os
 import pathlib
 import sys

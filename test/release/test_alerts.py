@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """promtool evaluates every rule of alerts.yaml, once with series that must fire it, and once with
 similar series that must not."""
+
 import json
 import shutil
 import subprocess
@@ -20,13 +21,17 @@ def nodes(*states):
 
 def latency(name, labels=""):
     """The second value puts all observations into the fast bucket."""
-    return {f'{name}_bucket{{le="0.01"{labels}}}': (0, "+9"),
-            f'{name}_bucket{{le="1"{labels}}}': "+9", f'{name}_bucket{{le="+Inf"{labels}}}': "+9"}
+    return {
+        f'{name}_bucket{{le="0.01"{labels}}}': (0, "+9"),
+        f'{name}_bucket{{le="1"{labels}}}': "+9",
+        f'{name}_bucket{{le="+Inf"{labels}}}': "+9",
+    }
 
 
 def certificate(*days_left):
-    return {"tls_certificate_expiry_timestamp_seconds":
-            tuple(NOW + days * 86_400 for days in days_left)}
+    return {
+        "tls_certificate_expiry_timestamp_seconds": tuple(NOW + days * 86_400 for days in days_left)
+    }
 
 
 # The series of each rule, without the prefix quorate_. A pair has the value that fires the alert,
@@ -57,8 +62,10 @@ CASES = {
     "JobPending": {"stream_job_running": 0, "stream_job_failures": (0, 1)},
     "JobStalled": {"stream_job_stalled": (1, 0)},
     "JobLagging": {"stream_job_lag_rows": ("+1000", 50000)},
-    "JobDroppingRows": {"stream_job_late_rows_total": ("+1", 5),
-                        "stream_job_skipped_lines_total": 0},
+    "JobDroppingRows": {
+        "stream_job_late_rows_total": ("+1", 5),
+        "stream_job_skipped_lines_total": 0,
+    },
     "JobWatermarkAhead": {"stream_job_watermark_ahead_seconds": (3600, 1)},
     "CheckpointOverdue": {"stream_job_checkpoint_age_seconds": 70, "stream_job_running": (1, 0)},
     "ReplicationLag": {"node_lag_max_seconds": (1.5, 0.5)},
@@ -66,17 +73,31 @@ CASES = {
     "LogCorruption": {"node_corrupt_entries_total": ("+1", 0)},
     "WritesLost": {"node_replicas_diverged_total": ("+1", 0)},
     "CorruptionAtStartup": {"node_startup_corruptions": (1, 0)},
-    "ConnectionsRefused": {"http_connections_refused_total": 0,
-                    "resp_connections_refused_total": ("+1", 5)},
-    "MemoryHigh": {"state_bytes": 90, "state_evictable_bytes": (0, 20), "state_max_bytes": 100,
-                   "state_spillable_bytes": 0},
-    "MemoryFull": {"state_bytes": 88, "state_evictable_bytes": 0, "state_max_bytes": 100,
-                   "state_spillable_bytes": (0, 20)},
+    "ConnectionsRefused": {
+        "http_connections_refused_total": 0,
+        "resp_connections_refused_total": ("+1", 5),
+    },
+    "MemoryHigh": {
+        "state_bytes": 90,
+        "state_evictable_bytes": (0, 20),
+        "state_max_bytes": 100,
+        "state_spillable_bytes": 0,
+    },
+    "MemoryFull": {
+        "state_bytes": 88,
+        "state_evictable_bytes": 0,
+        "state_max_bytes": 100,
+        "state_spillable_bytes": (0, 20),
+    },
     "Spilling": {"state_spilled_bytes": ("+1000", 1000)},
     "SpillHigh": {"state_spilled_bytes": (81, 79), "state_spilled_max_bytes": 100},
     "WritesThrottled": {"node_throttled_seconds_total": ("+12", "+3")},
-    "DiskLow": {"disk_free_bytes": (2e9, 4e9), "state_bytes": 5e8, "state_spilled_bytes": 15e8,
-                "disk_bytes": 1e10},
+    "DiskLow": {
+        "disk_free_bytes": (2e9, 4e9),
+        "state_bytes": 5e8,
+        "state_spilled_bytes": 15e8,
+        "disk_bytes": 1e10,
+    },
     "DiskFull": {"disk_free_bytes": (1, 3), "disk_reserve_bytes": 2},
     "QueueBacklog": {"queue_waiting_messages": ("+10000", 500000)},
     "TasksPending": {"task_waiting_tasks": 1, "task_running_tasks": (0, 1)},
@@ -91,38 +112,64 @@ CASES = {
     "ChecksumMismatch": {"node_checksum_mismatches_total": ("+1", 0)},
     "GroupHalted": {"node_groups_halted": (1, 0)},
 }
-RECORDS = {"records_processed_total": ("stream_job_rows_total", 7, 7),
-           "checkpoint_age_seconds": ("stream_job_checkpoint_age_seconds", 7, 7)}
+RECORDS = {
+    "records_processed_total": ("stream_job_rows_total", 7, 7),
+    "checkpoint_age_seconds": ("stream_job_checkpoint_age_seconds", 7, 7),
+}
 
 
 def promtool_case(series, expression, expected):
-    inputs = [{"series": name if name.startswith("up{") else f"quorate_{name}",
-               "values": f"0{value}x{MINUTES}" if isinstance(value, str)
-               else f"{value:f}+0x{MINUTES}"} for name, value in series.items()]
-    return {"interval": "1m", "input_series": inputs, "promql_expr_test": [
-        {"expr": expression, "eval_time": f"{MINUTES}m",
-         "exp_samples": [{"labels": "{}", "value": expected}]}]}
+    inputs = [
+        {
+            "series": name if name.startswith("up{") else f"quorate_{name}",
+            "values": f"0{value}x{MINUTES}" if isinstance(value, str) else f"{value:f}+0x{MINUTES}",
+        }
+        for name, value in series.items()
+    ]
+    return {
+        "interval": "1m",
+        "input_series": inputs,
+        "promql_expr_test": [
+            {
+                "expr": expression,
+                "eval_time": f"{MINUTES}m",
+                "exp_samples": [{"labels": "{}", "value": expected}],
+            }
+        ],
+    }
 
 
 def test_each_rule_has_a_case():
-    rules = [rule for group in yaml.safe_load(RULES.read_text())["groups"]
-             for rule in group["rules"]]
+    rules = [
+        rule for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]
+    ]
     assert {rule.get("alert") or rule["record"] for rule in rules} == {
-        *(f"Quorate{name}" for name in CASES), *RECORDS}
+        *(f"Quorate{name}" for name in CASES),
+        *RECORDS,
+    }
 
 
 @pytest.mark.soak
 @pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")
 def test_each_rule_fires_exactly_when_it_should(tmp_path):
-    cases = [promtool_case({name: value}, f"sum({record})", expected)
-             for record, (name, value, expected) in RECORDS.items()]
+    cases = [
+        promtool_case({name: value}, f"sum({record})", expected)
+        for record, (name, value, expected) in RECORDS.items()
+    ]
     for alert, series in CASES.items():
         firing = f'count(ALERTS{{alertname="Quorate{alert}",alertstate="firing"}}) or vector(0)'
         for index, expected in enumerate((1, 0)):
-            chosen = {name: value[index] if isinstance(value, tuple) else value
-                      for name, value in series.items()}
+            chosen = {
+                name: value[index] if isinstance(value, tuple) else value
+                for name, value in series.items()
+            }
             cases.append(promtool_case(chosen, firing, expected))
     (tmp_path / "cases.yaml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": cases}))
-    done = subprocess.run(["promtool", "test", "rules", tmp_path / "cases.yaml"],
-                          capture_output=True, text=True, timeout=600, check=False)
+    done = subprocess.run(
+        ["promtool", "test", "rules", tmp_path / "cases.yaml"],
+        capture_output=True,
+        text=True,
+        timeout=600,
+        check=False,
+    )
     assert done.returncode == 0, done.stdout + done.stderr

@@ -3,6 +3,7 @@
 
 ./dev verify arm64 builds it, and sets QUORATE_ARM64_BINARY.
 """
+
 import os
 import pathlib
 import random
@@ -58,5 +59,10 @@ def move_leaders(cluster, number):
     groups = range(1, GROUPS + 1)
     for group in groups:
         assert quorate(cluster.nodes[2], "cluster", "pin", str(group), str(number)).returncode == 0
-    cluster.wait(lambda: "" if {cluster.leader(group).number for group in groups} == {number}
-                 else "the leaders have not moved")
+    cluster.wait(
+        lambda: (
+            ""
+            if {cluster.leader(group).number for group in groups} == {number}
+            else "the leaders have not moved"
+        )
+    )

@@ -3,6 +3,7 @@
 
 These tests do not check the measured values or their targets.
 """
+
 import concurrent.futures
 import json
 import os
@@ -43,9 +44,25 @@ if "--port" in sys.argv:
 
 def run_smallest(directory, name, *options, path=os.environ["PATH"]):
     return subprocess.run(
-        ["setpriv", "--pdeathsig", "KILL", BINARY, "bench", name, "--smallest", "--json",
-         f"{directory}/{name}.json", "--dir", directory, *options],
-        env={**os.environ, "PATH": path}, capture_output=True, text=True, check=False)
+        [
+            "setpriv",
+            "--pdeathsig",
+            "KILL",
+            BINARY,
+            "bench",
+            name,
+            "--smallest",
+            "--json",
+            f"{directory}/{name}.json",
+            "--dir",
+            directory,
+            *options,
+        ],
+        env={**os.environ, "PATH": path},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
 
 def test_each_benchmark_runs_at_its_smallest_size(directory):
@@ -59,19 +76,28 @@ def test_each_benchmark_runs_at_its_smallest_size(directory):
     assert not failed, "\n".join(failed)
     for name in names:
         rows = json.loads(pathlib.Path(directory, f"{name}.json").read_text())["rows"]
-        assert rows and {row["id"] for row in rows
-                         if not row["proof"] and "not in PATH" not in row["note"]} <= NOT_RUN
+        assert (
+            rows
+            and {row["id"] for row in rows if not row["proof"] and "not in PATH" not in row["note"]}
+            <= NOT_RUN
+        )
 
 
-@pytest.mark.parametrize("response, complaint", [
-    (b"-ERR no room", "SET got an unexpected response: -ERR no room"),
-    (b"+OK", "0 values read back, but 50 were expected")], ids=["error", "nothing_stored"])
+@pytest.mark.parametrize(
+    "response, complaint",
+    [
+        (b"-ERR no room", "SET got an unexpected response: -ERR no room"),
+        (b"+OK", "0 values read back, but 50 were expected"),
+    ],
+    ids=["error", "nothing_stored"],
+)
 def test_a_benchmark_that_measures_nothing_fails_the_run(directory, response, complaint):
     server = pathlib.Path(directory, "redis-server")
     server.write_text(FALSE_REDIS.format(python=sys.executable, response=response))
     server.chmod(0o755)
-    done = run_smallest(directory, "kv", "--only", "set50_1",
-                        path=directory + os.pathsep + os.environ["PATH"])
+    done = run_smallest(
+        directory, "kv", "--only", "set50_1", path=directory + os.pathsep + os.environ["PATH"]
+    )
     assert done.returncode == 1 and complaint in done.stderr, done.stdout + done.stderr
     assert "\nset50_1" not in done.stdout and not pathlib.Path(directory, "kv.json").exists()
 
@@ -79,7 +105,9 @@ def test_a_benchmark_that_measures_nothing_fails_the_run(directory, response, co
 def test_the_embedded_benchmark_includes_only_installed_headers_and_the_harness():
     included = subprocess.check_output(
         ["c++", "-std=c++20", "-MM", "-I.", "-Isrc", "-Iclients/include", "bench/kv/embedded.cc"],
-        cwd=BENCH.parent, text=True)
+        cwd=BENCH.parent,
+        text=True,
+    )
     folders = {os.path.dirname(word) for word in included.split() if word.endswith(".h")}
     assert folders == {"clients/include/quorate", "src/base", "bench/common"}
 
@@ -110,12 +138,21 @@ def test_the_loads_for_any_url_run_and_a_wrong_response_ends_them(directory):
     with Cluster(pathlib.Path(directory, "cluster"), count=1, settings=STEADY) as cluster:
         node = cluster.start().nodes[1]
         urls = [f"http://127.0.0.1:{node.http}"]
-        counts = {load: http_load.measure(load, urls, 0.05)["operations"]
-                  for load in http_load.LOADS}
+        counts = {
+            load: http_load.measure(load, urls, 0.05)["operations"] for load in http_load.LOADS
+        }
         assert min(counts.values()) >= 50
         assert node.client().get("/v1/locks:stats").json()["grants"] == counts["locks"]
-        subprocess.run(["curl", "-sf", f"{urls[0]}/lock", "-d",
-                        json.dumps({"resource": f"{http_load.RUN}-0", "owner": "ada"})], check=True)
+        subprocess.run(
+            [
+                "curl",
+                "-sf",
+                f"{urls[0]}/lock",
+                "-d",
+                json.dumps({"resource": f"{http_load.RUN}-0", "owner": "ada"}),
+            ],
+            check=True,
+        )
         with pytest.raises(AssertionError, match="denied_conflict"):
             http_load.measure("locks", urls, 0.05)
 
@@ -123,12 +160,24 @@ def test_the_loads_for_any_url_run_and_a_wrong_response_ends_them(directory):
 def test_a_headline_says_if_it_is_worse_than_the_published_figure():
     table = published.Table("", published.nodes(1, 3, 5), [published.Row("get", "{}", (35,) * 3)])
     assert [page.headline_of(table, "get", nodes, {"1": 1, "3": 233}) for nodes in (1, 3, 5)] == [
-        "**1** (35)", "**233** (35): worse", "not measured"]
+        "**1** (35)",
+        "**233** (35): worse",
+        "not measured",
+    ]
 
 
 def test_the_results_table_labels_a_derived_metric_and_its_missed_target():
-    row = published.Row("gain", (lambda rate, base: 100 * (rate / base - 1), "rate_{}", "base"),
-                        (50, 50), published.HIGHER, "too few cores")
+    row = published.Row(
+        "gain",
+        (lambda rate, base: 100 * (rate / base - 1), "rate_{}", "base"),
+        (50, 50),
+        published.HIGHER,
+        "too few cores",
+    )
     table = published.Table("", published.nodes(1, 3), [row])
     assert page.line_of(table, row, {"base": 10, "rate_1": 20, "rate_3": 12}) == [
-        "gain (derived)", "**100** (50)", "**20** (50)", "**no** (3 nodes): too few cores"]
+        "gain (derived)",
+        "**100** (50)",
+        "**20** (50)",
+        "**no** (3 nodes): too few cores",
+    ]

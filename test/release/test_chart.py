@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The templates of the Helm chart and its script, without Kubernetes. Only the soak needs Helm."""
+
 import concurrent.futures
 import os
 import pathlib
@@ -22,17 +23,21 @@ def test_the_load_balancer_of_the_chart_has_the_settings_of_haproxy_cfg():
     def settings(text):
         lines = (line.strip() for line in text.splitlines())
         return {line for line in lines if line and not re.match(r"[#.{]|server |backend ", line)}
+
     template = (CHART / "templates/balancer.yaml").read_text()
     chart = settings(re.search(r"^global\n.*^backend ", template, re.M | re.S)[0] + "node")
     # These lines concern names, the servers without DNS, and the certificate of the nodes.
     assert settings((DEPLOY / "haproxy/haproxy.cfg").read_text()) - chart == {
-        "hold valid 2s", "option allbackups",
+        "hold valid 2s",
+        "option allbackups",
         "default-server resolve-prefer ipv4 init-addr libc,none",
         "default-server check-ssl verify required ca-file /etc/haproxy/quorate-ca.pem",
-        "tcp-request content set-var-fmt(txn.node) node%[src,table_server_id,mod(100)]"}
+        "tcp-request content set-var-fmt(txn.node) node%[src,table_server_id,mod(100)]",
+    }
 
 
 # ---- membership.py ------------------------------------------------------------------------------
+
 
 @pytest.fixture
 def script(monkeypatch, tmp_path):
@@ -76,23 +81,38 @@ def test_empty_founders_wait_until_the_later_pods_are_known_to_be_empty_too(scri
     assert is_waiting
 
 
-FIVE = {"replication": 5, "nodes": [
-    {"id": number, "state": state, "raft": f"{host}:9001", "alive": "yes"}
-    for number, state, host in [
-        (1, "active", "db-0.db-nodes"), (2, "active", "db-1.db-nodes"),
-        (3, "active", "db-2.db-nodes"), (4, "removed", "db-3.db-nodes"),
-        (104, "active", "db-3.db-nodes"), (5, "draining", "db-4.db-nodes"),
-        (6, "active", "other-7.example")]]}
+FIVE = {
+    "replication": 5,
+    "nodes": [
+        {"id": number, "state": state, "raft": f"{host}:9001", "alive": "yes"}
+        for number, state, host in [
+            (1, "active", "db-0.db-nodes"),
+            (2, "active", "db-1.db-nodes"),
+            (3, "active", "db-2.db-nodes"),
+            (4, "removed", "db-3.db-nodes"),
+            (104, "active", "db-3.db-nodes"),
+            (5, "draining", "db-4.db-nodes"),
+            (6, "active", "other-7.example"),
+        ]
+    ],
+}
 FIVE_STOPPED = {**FIVE, "nodes": [{**node, "alive": "no"} for node in FIVE["nodes"]]}
 
 
-@pytest.mark.parametrize("current, replicas, status, commands", [
-    (5, 3, FIVE, ["set-replication 3", "delete-node 104", "delete-node 5"]),
-    (5, 4, {**FIVE, "replication": 3}, ["delete-node 5"]),
-    (4, 4, {**FIVE, "replication": 3}, ["delete-node 5"]),  # after 'kubectl scale'
-    (3, 4, {**FIVE, "replication": 3}, ["delete-node 5"]),
-    (5, 3, {}, []),
-    (6, 5, FIVE, None), (3, 4, FIVE_STOPPED, None), (3, 5, {}, None), (3, 3, {}, None)])
+@pytest.mark.parametrize(
+    "current, replicas, status, commands",
+    [
+        (5, 3, FIVE, ["set-replication 3", "delete-node 104", "delete-node 5"]),
+        (5, 4, {**FIVE, "replication": 3}, ["delete-node 5"]),
+        (4, 4, {**FIVE, "replication": 3}, ["delete-node 5"]),  # after 'kubectl scale'
+        (3, 4, {**FIVE, "replication": 3}, ["delete-node 5"]),
+        (5, 3, {}, []),
+        (6, 5, FIVE, None),
+        (3, 4, FIVE_STOPPED, None),
+        (3, 5, {}, None),
+        (3, 3, {}, None),
+    ],
+)
 def test_the_scale_check_refuses_only_to_stop_members(script, current, replicas, status, commands):
     script.cluster_status = lambda _: status
     with pytest.MonkeyPatch.context() as patch:
@@ -104,53 +124,79 @@ def test_the_scale_check_refuses_only_to_stop_members(script, current, replicas,
 
 # ---- the templates ------------------------------------------------------------------------------
 
+
 def render(*values):
     """Returns the objects of the chart by kind and name."""
     require("helm")
-    text = run("helm", "template", "quorate", CHART, "--set=image.repository=quorate",
-               *(f"--set={value}" for value in values))
-    return {f"{each['kind']}/{each['metadata']['name']}": each
-            for each in yaml.safe_load_all(text) if each}
+    text = run(
+        "helm",
+        "template",
+        "quorate",
+        CHART,
+        "--set=image.repository=quorate",
+        *(f"--set={value}" for value in values),
+    )
+    return {
+        f"{each['kind']}/{each['metadata']['name']}": each
+        for each in yaml.safe_load_all(text)
+        if each
+    }
 
 
 def settings_of(*values):
     """Returns the output of `quorate config show` in the container of a node."""
-    container, = render(*values)["StatefulSet/quorate"]["spec"]["template"]["spec"]["containers"]
+    (container,) = render(*values)["StatefulSet/quorate"]["spec"]["template"]["spec"]["containers"]
     variables = {each["name"]: each["value"] for each in container["env"] if "value" in each}
-    done = subprocess.run([BINARY, "config", "show", *container["args"][1:]], env=variables,
-                          capture_output=True, text=True, timeout=30, check=False)
+    done = subprocess.run(
+        [BINARY, "config", "show", *container["args"][1:]],
+        env=variables,
+        capture_output=True,
+        text=True,
+        timeout=30,
+        check=False,
+    )
     return done.stdout + done.stderr
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("value, error", [
-    ("image.repository=", "set image.repository"), ("replicas=1", "at least 3"),
-    ("replicas=10", "covers 9 nodes"), ("taskWorkers.replicas=1", "taskWorkers.tokenSecret"),
-    ("podMonitor.enabled=true", "podMonitor.tokenSecret"),
-    ("image.tag=0.3.0", "have no HAProxy"),
-    ("balancer=null", "use --reset-then-reuse-values"),
-    ("settings.tls.clients=required", "no client certificates"),
-    (r"settings.tls\.clients=required", "no client certificates"),
-    ("settings.cluster.join=a:1", "must not contain cluster.join"),
-    (r"settings.log.level=info,settings.log\.level=error", "two values for --log-level")])
+@pytest.mark.parametrize(
+    "value, error",
+    [
+        ("image.repository=", "set image.repository"),
+        ("replicas=1", "at least 3"),
+        ("replicas=10", "covers 9 nodes"),
+        ("taskWorkers.replicas=1", "taskWorkers.tokenSecret"),
+        ("podMonitor.enabled=true", "podMonitor.tokenSecret"),
+        ("image.tag=0.3.0", "have no HAProxy"),
+        ("balancer=null", "use --reset-then-reuse-values"),
+        ("settings.tls.clients=required", "no client certificates"),
+        (r"settings.tls\.clients=required", "no client certificates"),
+        ("settings.cluster.join=a:1", "must not contain cluster.join"),
+        (r"settings.log.level=info,settings.log\.level=error", "two values for --log-level"),
+    ],
+)
 def test_the_chart_refuses_invalid_values(value, error):
     with pytest.raises(AssertionError, match=error):
         render(value)
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("value, line", [
-    ("settings.memory.state_max=1GiB", 'state_max = "1GiB"'),
-    (r"settings.memory\.state_max=1GiB", 'state_max = "1GiB"'),
-    ("settings.http.hosts={a.b,c.d}", 'hosts = ["a.b", "c.d"]'),
-    ("settings.http.connections_max=1000000", "connections_max = 1000000"),
-    ("settings.consensus.lease_reads=false", "lease_reads = false"),
-    ("settings.consensus.preset=global", 'preset = "global"'),
-    ("settings.consensus.preset=null", 'preset = "production"'),
-    ("settings.memory.size=1GiB", "--memory-size: no such flag"),
-    ("replicas=3", 'load_balancer = "quorate.default.svc:7001"'),
-    ("tls.hosts={lb}", 'load_balancer = ""'),
-    ("settings.resp.load_balancer=lb:1", 'load_balancer = "lb:1"')])
+@pytest.mark.parametrize(
+    "value, line",
+    [
+        ("settings.memory.state_max=1GiB", 'state_max = "1GiB"'),
+        (r"settings.memory\.state_max=1GiB", 'state_max = "1GiB"'),
+        ("settings.http.hosts={a.b,c.d}", 'hosts = ["a.b", "c.d"]'),
+        ("settings.http.connections_max=1000000", "connections_max = 1000000"),
+        ("settings.consensus.lease_reads=false", "lease_reads = false"),
+        ("settings.consensus.preset=global", 'preset = "global"'),
+        ("settings.consensus.preset=null", 'preset = "production"'),
+        ("settings.memory.size=1GiB", "--memory-size: no such flag"),
+        ("replicas=3", 'load_balancer = "quorate.default.svc:7001"'),
+        ("tls.hosts={lb}", 'load_balancer = ""'),
+        ("settings.resp.load_balancer=lb:1", 'load_balancer = "lb:1"'),
+    ],
+)
 def test_a_node_gets_the_settings_of_the_chart(value, line):
     assert line in settings_of(value)
 
@@ -166,13 +212,17 @@ def test_scaling_restarts_neither_nodes_nor_load_balancers():
 @pytest.mark.soak
 def test_the_optional_values_reach_their_objects():
     objects = render(
-        "podMonitor.enabled=true,podMonitor.tokenSecret=metrics", "balancer.enabled=false",
-        "tls.existingSecret=own,rootToken.existingSecret=own", "priorityClassName=high",
-        "service.type=LoadBalancer,service.annotations.a=b", "podAnnotations.c=d",
+        "podMonitor.enabled=true,podMonitor.tokenSecret=metrics",
+        "balancer.enabled=false",
+        "tls.existingSecret=own,rootToken.existingSecret=own",
+        "priorityClassName=high",
+        "service.type=LoadBalancer,service.annotations.a=b",
+        "podAnnotations.c=d",
         "extraVolumes[0].name=e,extraVolumes[0].configMap.name=f",
-        "extraVolumeMounts[0].name=e,extraVolumeMounts[0].mountPath=/e")
+        "extraVolumeMounts[0].name=e,extraVolumeMounts[0].mountPath=/e",
+    )
     assert not [name for name in objects if name.startswith(("Secret/", "DaemonSet/"))]
-    endpoint, = objects["PodMonitor/quorate"]["spec"]["podMetricsEndpoints"]
+    (endpoint,) = objects["PodMonitor/quorate"]["spec"]["podMetricsEndpoints"]
     assert endpoint["relabelings"][0]["replacement"] == "quorate"
     service, pod = objects["Service/quorate"], objects["StatefulSet/quorate"]["spec"]["template"]
     assert service["metadata"]["annotations"] == {"a": "b"}

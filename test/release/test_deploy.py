@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The metrics, settings and flags that deploy/ uses exist, and its configurations are valid."""
+
 import configparser
 import json
 import os
@@ -25,8 +26,12 @@ def metrics_of(cluster):
     client.put("/v1/kv/a", b"1")
     client.get("/v1/kv/a")
     client.call("POST", "/jobs/submit", b"SELECT 1")
-    subprocess.run(["redis-cli", "-p", str(cluster.nodes[1].resp), "set", "b", "1"], check=True,
-                   capture_output=True, timeout=30)
+    subprocess.run(
+        ["redis-cli", "-p", str(cluster.nodes[1].resp), "set", "b", "1"],
+        check=True,
+        capture_output=True,
+        timeout=30,
+    )
     client.post("/cluster/backups")
     client.put("/cluster/backup/archives/a", b'{"indexes":[]}')
     cluster.wait(lambda: "" if b"archive_lag" in client.get("/metrics").body else "no archive")
@@ -38,8 +43,12 @@ def metrics_of(cluster):
 def test_dashboard_and_alerts_name_metrics_that_exist(directory):
     dashboards = [json.loads(path.read_text()) for path in (DEPLOY / "grafana").glob("*.json")]
     assert len({each["uid"] for each in dashboards}) == len(dashboards) >= 2
-    asked = " ".join(target["expr"] for dashboard in dashboards
-                     for panel in dashboard["panels"] for target in panel["targets"])
+    asked = " ".join(
+        target["expr"]
+        for dashboard in dashboards
+        for panel in dashboard["panels"]
+        for target in panel["targets"]
+    )
     alerts = (DEPLOY / "prometheus/alerts.yaml").read_text()
     named = set(METRIC.findall(asked)) | set(METRIC.findall(alerts))
     assert len(named) >= 15
@@ -53,10 +62,15 @@ def test_dashboard_and_alerts_name_metrics_that_exist(directory):
 
 
 def test_each_alert_says_what_to_do():
-    rules = [rule for group in yaml.safe_load((DEPLOY / "prometheus/alerts.yaml").read_text())
-             ["groups"] for rule in group["rules"]]
+    rules = [
+        rule
+        for group in yaml.safe_load((DEPLOY / "prometheus/alerts.yaml").read_text())["groups"]
+        for rule in group["rules"]
+    ]
     assert {rule["record"] for rule in rules if "record" in rule} == {
-        "records_processed_total", "checkpoint_age_seconds"}
+        "records_processed_total",
+        "checkpoint_age_seconds",
+    }
     rules = [rule for rule in rules if "record" not in rule]
     for rule in rules:
         assert rule["labels"]["severity"] in {"warning", "critical"}, rule
@@ -70,10 +84,16 @@ def test_each_alert_says_what_to_do():
 
 # ---- systemd ------------------------------------------------------------------------------------
 
+
 def check(environment, *arguments):
     """Runs `quorate config check` with only these environment variables."""
-    return subprocess.run([BINARY, "config", "check", *arguments], capture_output=True, text=True,
-                          timeout=30, env={"PATH": os.environ["PATH"], **environment})
+    return subprocess.run(
+        [BINARY, "config", "check", *arguments],
+        capture_output=True,
+        text=True,
+        timeout=30,
+        env={"PATH": os.environ["PATH"], **environment},
+    )
 
 
 def test_the_systemd_unit_is_valid_and_starts_the_installed_server(tmp_path):
@@ -89,20 +109,26 @@ def test_the_systemd_unit_is_valid_and_starts_the_installed_server(tmp_path):
     if shutil.which("systemd-analyze"):
         path = tmp_path / "quorate.service"
         path.write_text(text.replace("/usr/bin/quorate", str(BINARY)))
-        done = subprocess.run(["systemd-analyze", "verify", str(path)], capture_output=True,
-                              text=True, timeout=60)
+        done = subprocess.run(
+            ["systemd-analyze", "verify", str(path)], capture_output=True, text=True, timeout=60
+        )
         assert (done.returncode, done.stderr) == (0, ""), done.stderr
 
 
 # ---- containers ---------------------------------------------------------------------------------
 
+
 def image():
     """Returns the environment variables and exposed ports of the image."""
     text = (DEPLOY / "container/Containerfile").read_text().replace("\\\n", " ")
-    variables = dict(word.split("=", 1) for line in re.findall(r"^ENV (.*)$", text, re.M)
-                     for word in shlex.split(line))
-    ports = {int(port) for line in re.findall(r"^EXPOSE (.*)$", text, re.M)
-             for port in line.split()}
+    variables = dict(
+        word.split("=", 1)
+        for line in re.findall(r"^ENV (.*)$", text, re.M)
+        for word in shlex.split(line)
+    )
+    ports = {
+        int(port) for line in re.findall(r"^EXPOSE (.*)$", text, re.M) for port in line.split()
+    }
     return variables, ports
 
 
@@ -161,11 +187,14 @@ def test_the_probes_of_the_chart_allow_time_for_a_busy_node():
 
 def test_container_files_set_only_known_environment_variables():
     done = subprocess.run([BINARY, "config", "keys"], capture_output=True, text=True, timeout=30)
-    known = {"QUORATE_" + key.upper().replace(".", "_")
-             for key in re.findall(r"^\| `([a-z0-9._]+)`", done.stdout, re.M)}
+    known = {
+        "QUORATE_" + key.upper().replace(".", "_")
+        for key in re.findall(r"^\| `([a-z0-9._]+)`", done.stdout, re.M)
+    }
     files = ["container/Containerfile", "compose/compose.yaml", "helm/quorate/templates/nodes.yaml"]
-    named = set(re.findall(r"QUORATE_[A-Z0-9_]+", " ".join((DEPLOY / f).read_text()
-                                                           for f in files)))
+    named = set(
+        re.findall(r"QUORATE_[A-Z0-9_]+", " ".join((DEPLOY / f).read_text() for f in files))
+    )
     assert len(named) > 5
     known |= {"QUORATE_NODES", "QUORATE_COMPOSE"}  # for the workers and for HAProxy
     assert not named - known, named - known

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """`quorate init` generates a working secure cluster, whose nodes load renewed certificates."""
+
 import contextlib
 import os
 import pathlib
@@ -17,8 +18,15 @@ from cluster import BINARY, HEALTHY_WITHIN, SETTINGS, Cluster
 
 
 def quorate(*words, **options):
-    return subprocess.run([BINARY, *map(str, words)], capture_output=True, text=True, timeout=60,
-                          check=False, env={}, **options)
+    return subprocess.run(
+        [BINARY, *map(str, words)],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+        env={},
+        **options,
+    )
 
 
 def certificate_at(host, port, authority, name=None):
@@ -32,16 +40,26 @@ def certificate_at(host, port, authority, name=None):
 
 def flags_for(folder):
     """Returns the flags that use a node's files in place, instead of from /etc/quorate."""
-    return ["--config", folder / "quorate.conf", "--data", folder / "data", "--tls-directory",
-            folder, "--access-root-token-file", folder / "root.token"]
+    return [
+        "--config",
+        folder / "quorate.conf",
+        "--data",
+        folder / "data",
+        "--tls-directory",
+        folder,
+        "--access-root-token-file",
+        folder / "root.token",
+    ]
 
 
 @contextlib.contextmanager
 def running(folder):
-    settings = [f"--{key.replace('.', '-').replace('_', '-')}={value}"
-                for key, value in SETTINGS.items()]
-    with subprocess.Popen(["setpriv", "--pdeathsig", "KILL", BINARY, "server", *flags_for(folder),
-                           *settings]) as process:
+    settings = [
+        f"--{key.replace('.', '-').replace('_', '-')}={value}" for key, value in SETTINGS.items()
+    ]
+    with subprocess.Popen(
+        ["setpriv", "--pdeathsig", "KILL", BINARY, "server", *flags_for(folder), *settings]
+    ) as process:
         try:
             yield process
         finally:
@@ -61,13 +79,19 @@ def eventually(action, errors=(redis.RedisError,)):
 
 def own_hosts(count):
     """The generated ports are fixed, so each test process uses its own loopback addresses."""
-    return [f"127.{100 + os.getpid() // 256 % 100}.{os.getpid() % 256}.{n + 1}"
-            for n in range(count)]
+    return [
+        f"127.{100 + os.getpid() // 256 % 100}.{os.getpid() % 256}.{n + 1}" for n in range(count)
+    ]
 
 
 def check_status_of_incomplete_cluster(made):
-    status = subprocess.run(["sh", "-c", '. "$1/client.env" && "$0" cluster status', BINARY, made],
-                            capture_output=True, text=True, timeout=60, check=False).stdout
+    status = subprocess.run(
+        ["sh", "-c", '. "$1/client.env" && "$0" cluster status', BINARY, made],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    ).stdout
     assert "still waits for node 3" in status
     assert "upgrade" not in status and "majority" not in status
 
@@ -82,8 +106,12 @@ def test_the_printed_url_reaches_a_cluster_with_tls_and_access_control(directory
         nodes = [stack.enter_context(running(made / f"node-{n}")) for n in (1, 2)]
         eventually(lambda: check_status_of_incomplete_cluster(made), errors=AssertionError)
         nodes.append(stack.enter_context(running(made / "node-3")))
-        clients = [redis.Redis.from_url(url.replace(hosts[0], host), ssl_ca_certs=authority,
-                                        ssl_check_hostname=True) for host in hosts]
+        clients = [
+            redis.Redis.from_url(
+                url.replace(hosts[0], host), ssl_ca_certs=authority, ssl_check_hostname=True
+            )
+            for host in hosts
+        ]
         assert eventually(lambda: clients[0].set("greeting", "hello"))
         for client in clients:
             assert eventually(lambda client=client: client.get("greeting")) == b"hello"
@@ -98,20 +126,34 @@ def test_the_printed_url_reaches_a_cluster_with_tls_and_access_control(directory
 
 
 def test_each_node_gets_valid_settings_and_only_its_own_secrets(tmp_path):
-    done = quorate("init", "db1.example,10.0.0.1", "10.0.0.2", "fd00::3", "--hosts",
-                   "redis.example,*.redis.example", cwd=tmp_path)
+    done = quorate(
+        "init",
+        "db1.example,10.0.0.1",
+        "10.0.0.2",
+        "fd00::3",
+        "--hosts",
+        "redis.example,*.redis.example",
+        cwd=tmp_path,
+    )
     made = tmp_path / "quorate-cluster"
     token = (made / "root.token").read_text().strip()
     assert done.stdout == f"rediss://default:{token}@db1.example:7001\n"
     assert token not in done.stderr
     assert made.stat().st_mode & 0o077 == 0
-    for number, listen, names in [(1, "0.0.0.0", "DNS:db1.example IP Address:10.0.0.1"),
-                                  (2, "0.0.0.0", "IP Address:10.0.0.2"),
-                                  (3, "[::]", "IP Address:FD00:0:0:0:0:0:0:3")]:
+    for number, listen, names in [
+        (1, "0.0.0.0", "DNS:db1.example IP Address:10.0.0.1"),
+        (2, "0.0.0.0", "IP Address:10.0.0.2"),
+        (3, "[::]", "IP Address:FD00:0:0:0:0:0:0:3"),
+    ]:
         folder = made / f"node-{number}"
         assert {path.name for path in folder.iterdir()} == {
-            "quorate.conf", "install", "root.token", "ca.pem", f"node-{number}.pem",
-            f"node-{number}.key"}
+            "quorate.conf",
+            "install",
+            "root.token",
+            "ca.pem",
+            f"node-{number}.pem",
+            f"node-{number}.key",
+        }
         checked = quorate("config", "check", *flags_for(folder))
         assert (checked.returncode, checked.stderr) == (0, "")
         assert f'listen = "{listen}:7001"' in (folder / "quorate.conf").read_text()
@@ -128,10 +170,25 @@ def test_each_node_gets_valid_settings_and_only_its_own_secrets(tmp_path):
     assert "node-3.key" in checked.stderr
 
 
-@pytest.mark.parametrize("words", [
-    ["db1:7001"], ["10.0.0.256"], ["db1", "DB1"], ["0.0.0.0"], ["*.example"], ["db1", "127.0.0.1"],
-    ["db1", ""], ['db"1'], ["db1", "--hosts", "a b"], ["db1", "--hosts", "lb:0"],
-    ["db1", "--hosts", "lb:65536"], ["db1", "--hosts", "lb,b:1"], ["--dir", "here"]], ids=" ".join)
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["db1:7001"],
+        ["10.0.0.256"],
+        ["db1", "DB1"],
+        ["0.0.0.0"],
+        ["*.example"],
+        ["db1", "127.0.0.1"],
+        ["db1", ""],
+        ['db"1'],
+        ["db1", "--hosts", "a b"],
+        ["db1", "--hosts", "lb:0"],
+        ["db1", "--hosts", "lb:65536"],
+        ["db1", "--hosts", "lb,b:1"],
+        ["--dir", "here"],
+    ],
+    ids=" ".join,
+)
 def test_hosts_that_cannot_work_are_refused_before_anything_is_written(tmp_path, words):
     done = quorate("init", *words, cwd=tmp_path)
     assert (done.returncode, done.stdout, list(tmp_path.iterdir())) == (2, "", [])
@@ -139,8 +196,11 @@ def test_hosts_that_cannot_work_are_refused_before_anything_is_written(tmp_path,
 
 
 def test_no_certificate_can_pose_as_another_node(tmp_path):
-    for words in (["init", "node-2", "node-3", "node-1"], ["certs", "client", "node-1"],
-                  ["certs", "node", "1", "--hosts", "NODE-2"]):
+    for words in (
+        ["init", "node-2", "node-3", "node-1"],
+        ["certs", "client", "node-1"],
+        ["certs", "node", "1", "--hosts", "NODE-2"],
+    ):
         done = quorate(*words, cwd=tmp_path)
         assert done.returncode != 0 and "pose as that node" in done.stderr
     assert quorate("init", "node-1", "node-2", "node-3", cwd=tmp_path).returncode == 0
@@ -188,8 +248,10 @@ def test_a_node_loads_renewed_certificates_without_a_signal(directory, tmp_path)
         (mounted / "..new").rename(mounted / "..data")
 
     def served():
-        return {certificate_at("127.0.0.1", port, authority / "ca.pem")
-                for port in (node.http, node.resp)}
+        return {
+            certificate_at("127.0.0.1", port, authority / "ca.pem")
+            for port in (node.http, node.resp)
+        }
 
     first, second, third = issue("first"), issue("second"), issue("third")
     swap_as_kubernetes_does("first")
@@ -210,15 +272,27 @@ def test_a_node_loads_renewed_certificates_without_a_signal(directory, tmp_path)
 
 
 def as_operator(made, command):
-    return subprocess.run(["sh", "-c", f'. "$1/client.env" && {command}', BINARY, made],
-                          capture_output=True, text=True, timeout=90, check=False)
+    return subprocess.run(
+        ["sh", "-c", f'. "$1/client.env" && {command}', BINARY, made],
+        capture_output=True,
+        text=True,
+        timeout=90,
+        check=False,
+    )
 
 
 def test_an_added_machine_joins_with_the_shared_names_and_settings(directory):
     hosts, made = own_hosts(3), pathlib.Path(directory) / "cluster"
     assert quorate("init", "--add", hosts[2], "--dir", made).returncode == 1
-    quorate("init", f"{hosts[0]},db1.example", hosts[1], "--hosts",
-            "redis.example:6379,other.example", "--dir", made)
+    quorate(
+        "init",
+        f"{hosts[0]},db1.example",
+        hosts[1],
+        "--hosts",
+        "redis.example:6379,other.example",
+        "--dir",
+        made,
+    )
     for wrong in [hosts[0]], [hosts[2], "--node", "2"], [hosts[2], "db4"]:
         assert quorate("init", "--add", *wrong, "--dir", made).returncode == 2
     assert quorate("init", "--add", hosts[2], "--dir", made).stdout == f"{made}/node-3\n"
@@ -227,8 +301,9 @@ def test_an_added_machine_joins_with_the_shared_names_and_settings(directory):
     assert 'load_balancer = "redis.example:6379"' in (made / "node-3/quorate.conf").read_text()
     assert f"{hosts[2]}:8001" in (made / "client.env").read_text()
     with running(made / "node-1"), running(made / "node-2"), running(made / "node-3"):
-        done = as_operator(made, f'QUORATE_NODES=https://{hosts[2]}:8001/ "$0" kv put a 1 '
-                                 "--timeout 60s")
+        done = as_operator(
+            made, f'QUORATE_NODES=https://{hosts[2]}:8001/ "$0" kv put a 1 --timeout 60s'
+        )
         assert done.returncode == 0, done.stderr
         assert "https://" in as_operator(made, f'"$0" kv get a --node http://{hosts[2]}').stderr
 
@@ -239,10 +314,14 @@ def test_an_added_machine_gets_the_settings_of_the_others_and_a_replacement_the_
     for number in 1, 2, 3:
         path = made / f"node-{number}/quorate.conf"
         text = path.read_text()
-        for old, new in (('"production"', '"global"  # far apart'), ("# processes", "processes"),
-                         ("[tls]", '[tls]\nclients = "required"'), (":8001", ":8443"),
-                         ('# zone = "eu-1a"', f'zone = "z{number}"'),
-                         ("0.0.0.0:9001", f"10.0.0.{number}:9001")):
+        for old, new in (
+            ('"production"', '"global"  # far apart'),
+            ("# processes", "processes"),
+            ("[tls]", '[tls]\nclients = "required"'),
+            (":8001", ":8443"),
+            ('# zone = "eu-1a"', f'zone = "z{number}"'),
+            ("0.0.0.0:9001", f"10.0.0.{number}:9001"),
+        ):
             text = text.replace(old, new)
         path.write_text(text)
 
@@ -250,12 +329,20 @@ def test_an_added_machine_gets_the_settings_of_the_others_and_a_replacement_the_
         done = quorate("init", "--add", *words, "--dir", made)
         assert done.returncode == 0, done.stderr
         return done.stderr, (made / f"node-{number}/quorate.conf").read_text()
+
     said, text = add(4, "10.0.0.4", "--replace", "2", "--hosts", "redis.example")
-    for line in ("node = 4", 'zone = "z2"', "processes = 4", 'clients = "required"',
-                 'preset = "global"  # far apart', 'advertise = "10.0.0.4:8443"',
-                 'listen = "0.0.0.0:8443"', 'listen = "10.0.0.4:9001"',
-                 'load_balancer = "redis.example:7001"',
-                 'join = ["db1:8443",\n        "db3:8443"]'):
+    for line in (
+        "node = 4",
+        'zone = "z2"',
+        "processes = 4",
+        'clients = "required"',
+        'preset = "global"  # far apart',
+        'advertise = "10.0.0.4:8443"',
+        'listen = "0.0.0.0:8443"',
+        'listen = "10.0.0.4:9001"',
+        'load_balancer = "redis.example:7001"',
+        'join = ["db1:8443",\n        "db3:8443"]',
+    ):
         assert f"\n{line}" in text
     assert "db2" not in text and "nodes" not in text and "'zone'" not in said
     said, text = add(5, "db5")
@@ -269,6 +356,7 @@ def test_a_replacement_takes_the_name_of_a_lost_machine_and_its_place_in_the_fil
 
     def add(host, *flags):
         return quorate("init", "--add", host, *flags, "--dir", made)
+
     with running(made / "node-1"), running(made / "node-2"):
         with running(made / "node-3"):
             assert as_operator(made, '"$0" kv put a 1 --timeout 60s').returncode == 0

@@ -4,6 +4,7 @@
 ./dev verify kubernetes runs this file. Each test continues where the previous one has ended. A
 client keeps a ledger, and every acknowledged write must survive all later tests.
 """
+
 import contextlib
 import dataclasses
 import json
@@ -13,7 +14,6 @@ import re
 import shutil
 import subprocess
 import sys
-import time
 
 import pytest
 
@@ -45,8 +45,13 @@ class Site:
         return run(*self.lab.command("helm", *words))
 
     def upgrade(self, *values):
-        self.helm("upgrade", "quorate", self.chart, "--reuse-values",
-                  *(f"--set={value}" for value in values))
+        self.helm(
+            "upgrade",
+            "quorate",
+            self.chart,
+            "--reuse-values",
+            *(f"--set={value}" for value in values),
+        )
 
     def shell(self, script):
         return run(*self.lab.command("bash", "-eo", "pipefail", "-c", script), cwd=self.lab.folder)
@@ -54,7 +59,7 @@ class Site:
     def follow_guide(self, text, backup="quorate-20270106-075124.qb"):
         """Runs the guide's block that contains this text, and returns its last output. An output
         that differs from the page fails only the last test, so that the others still run."""
-        block, = (steps for steps in GUIDE if any(text in step.command for step in steps))
+        (block,) = (steps for steps in GUIDE if any(text in step.command for step in steps))
         self.unused_blocks = [steps for steps in self.unused_blocks if steps is not block]
         with Shell(self.home, os.environ, self.lab.command()) as shell:
             for step in block:
@@ -79,39 +84,82 @@ class Site:
     def wait_for_nodes(self, *numbers):
         """Waits until exactly these nodes are members, and any of them could be stopped."""
         self.kubectl("rollout", "status", "statefulset/quorate", "--timeout=10m")
-        eventually(lambda: {node["id"]: (node["state"], node["ready"], node["may_stop"])
-                            for node in self.members()},
-                   dict.fromkeys(numbers, ("active", True, True)))
+        eventually(
+            lambda: {
+                node["id"]: (node["state"], node["ready"], node["may_stop"])
+                for node in self.members()
+            },
+            dict.fromkeys(numbers, ("active", True, True)),
+        )
 
     def start_client(self):
         """The client gets a machine without a node, which no test turns off."""
         folder, used = self.lab.folder / "python", {pod["spec"]["nodeName"] for pod in self.pods()}
-        run(sys.executable, "-m", "pip", "install", "-q", "--target", folder, "celery", "redis",
-            "async-timeout", "packaging", "tzdata",  # they need these in our image
-            "--constraint", ROOT / "test/redis/redis_programs/requirements.txt")
+        run(
+            sys.executable,
+            "-m",
+            "pip",
+            "install",
+            "-q",
+            "--target",
+            folder,
+            "celery",
+            "redis",
+            "async-timeout",
+            "packaging",
+            "tzdata",  # they need these in our image
+            "--constraint",
+            ROOT / "test/redis/redis_programs/requirements.txt",
+        )
         shutil.copy(pathlib.Path(__file__).with_name("kubernetes_client.py"), folder)
         self.follow_guide("token create shop")
         shutil.copy(self.home / "ca.pem", folder)
         token = (self.home / "shop.token").read_text().strip()
-        url = (f"rediss://default:{token}@quorate.default.svc:7001"
-               "?ssl_cert_reqs=required&ssl_ca_certs=/python/ca.pem")
+        url = (
+            f"rediss://default:{token}@quorate.default.svc:7001"
+            "?ssl_cert_reqs=required&ssl_ca_certs=/python/ca.pem"
+        )
         image = self.pods()[0]["spec"]["containers"][0]["image"]
         self.kubectl("create", "namespace", "shop")
-        eventually(lambda: self.lab.create({
-            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "client", "namespace": "shop"},
-            "spec": {"nodeName": min(self.lab.machines.keys() - used),
-                     "shareProcessNamespace": True,
-                     "volumes": [{"name": "python", "hostPath": {"path": str(folder)}}],
-                     "containers": [{
-                         "name": "client", "image": image,
-                         "command": ["sleep", "infinity"], "workingDir": "/python",
-                         "env": [{"name": "URL", "value": url}],
-                         "volumeMounts": [{"name": "python", "mountPath": "/python"}]}]}}))
+        eventually(
+            lambda: self.lab.create(
+                {
+                    "apiVersion": "v1",
+                    "kind": "Pod",
+                    "metadata": {"name": "client", "namespace": "shop"},
+                    "spec": {
+                        "nodeName": min(self.lab.machines.keys() - used),
+                        "shareProcessNamespace": True,
+                        "volumes": [{"name": "python", "hostPath": {"path": str(folder)}}],
+                        "containers": [
+                            {
+                                "name": "client",
+                                "image": image,
+                                "command": ["sleep", "infinity"],
+                                "workingDir": "/python",
+                                "env": [{"name": "URL", "value": url}],
+                                "volumeMounts": [{"name": "python", "mountPath": "/python"}],
+                            }
+                        ],
+                    },
+                }
+            )
+        )
         eventually(lambda: self.ask_client("nodes"))
 
     def client_command(self, *words):
-        return self.lab.command("kubectl", "exec", "-i", "-n", "shop", "client", "--", "python3",
-                                "kubernetes_client.py", *words)
+        return self.lab.command(
+            "kubectl",
+            "exec",
+            "-i",
+            "-n",
+            "shop",
+            "client",
+            "--",
+            "python3",
+            "kubernetes_client.py",
+            *words,
+        )
 
     def ask_client(self, *words):
         return json.loads(run(*self.client_command(*words), input=""))
@@ -120,13 +168,16 @@ class Site:
     def load(self, *words):
         """Runs a command of the client during the block. The ledger is filled afterwards."""
         ledger = {}
-        with subprocess.Popen(self.client_command(*words), stdin=subprocess.PIPE,
-                              stdout=subprocess.PIPE, text=True) as client:
+        with subprocess.Popen(
+            self.client_command(*words), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        ) as client:
             assert client.stdout.readline() == "writing\n"
             yield ledger
             ledger.update(json.loads(client.communicate()[0]))
-        print(f"\n{' '.join(words)}: {len(ledger['acknowledged'])} acknowledged, "
-              f"{len(ledger['errors'])} errors, longest pause {ledger['pause']:.1f} s")
+        print(
+            f"\n{' '.join(words)}: {len(ledger['acknowledged'])} acknowledged, "
+            f"{len(ledger['errors'])} errors, longest pause {ledger['pause']:.1f} s"
+        )
 
     @contextlib.contextmanager
     def writing(self, key):
@@ -144,8 +195,9 @@ class Site:
 @pytest.fixture(scope="module")
 def installed(packages, tmp_path_factory):  # noqa: F811
     with Lab(tmp_path_factory.mktemp("lab"), packages.glob("quorate-image-*.tar")) as lab:
-        lab.start().kubectl("label", "namespace", "default",
-                            "pod-security.kubernetes.io/enforce=restricted")
+        lab.start().kubectl(
+            "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted"
+        )
         made = Site(lab, next(packages.glob("quorate-chart-*.tgz")))
         made.follow_guide("backup.enabled=true")
         made.start_client()
@@ -157,8 +209,9 @@ def site(installed, request):
     yield installed
     if request.node.failed:
         print(installed.kubectl("get", "pods,pvc,events", "-o", "wide"))
-        subprocess.run(installed.lab.command("kubectl", "logs", NODES, "--prefix", "--tail=30"),
-                       check=False)
+        subprocess.run(
+            installed.lab.command("kubectl", "logs", NODES, "--prefix", "--tail=30"), check=False
+        )
 
 
 def test_the_installation_warns_if_the_nodes_get_no_zones(site):
@@ -175,9 +228,16 @@ def test_an_upgrade_restarts_all_pods_and_applies_nested_settings(site):
         site.wait_for_nodes(1, 2, 3)
         site.kubectl("rollout", "status", "daemonset/quorate-balancer", "--timeout=5m")
     assert site.lab.get("secret/quorate-tls")["data"]["ca.crt"] == authority
-    metrics = site.kubectl("exec", "quorate-0", "--", "sh", "-c", 'curl -s --cacert /tls/ca.crt '
-                           '--oauth2-bearer "$(cat /private/root.token)" '
-                           "https://localhost:8001/metrics")
+    metrics = site.kubectl(
+        "exec",
+        "quorate-0",
+        "--",
+        "sh",
+        "-c",
+        "curl -s --cacert /tls/ca.crt "
+        '--oauth2-bearer "$(cat /private/root.token)" '
+        "https://localhost:8001/metrics",
+    )
     assert float(re.search(r"^quorate_state_max_bytes (\S+)", metrics, re.M)[1]) == 1 << 30
 
 
@@ -185,13 +245,14 @@ def test_clients_recover_from_a_lost_machine_in_time_and_celery_loses_no_job(sit
     pods = eventually(lambda: site.ask_client("pods", "quorate-0", "quorate-1", "quorate-2"))
     assert len(pods) == 3
     with site.load("jobs", "/data/jobs") as jobs, site.writing("machine") as writes:
-        node, = site.ask_client("nodes")  # all connections go to one node
+        (node,) = site.ask_client("nodes")  # all connections go to one node
         pod = site.lab.get(f"pod/{pods[node]}")
         machine = site.lab.machines[pod["spec"]["nodeName"]]
         machine.power_off()
-        site.kubectl("wait", f"node/{machine.name}", "--for=condition=Ready=Unknown",
-                     "--timeout=3m")
-        survivor, = site.ask_client("nodes")
+        site.kubectl(
+            "wait", f"node/{machine.name}", "--for=condition=Ready=Unknown", "--timeout=3m"
+        )
+        (survivor,) = site.ask_client("nodes")
         machine.power_on()
         site.lab.wait_for_machines()
         site.wait_for_nodes(1, 2, 3)
@@ -233,8 +294,11 @@ def test_helm_refuses_to_stop_members_and_its_advice_works(site):
 def test_a_cluster_that_has_shrunk_grows_again_with_a_new_number(site):
     with site.writing("grow"):
         site.upgrade("replicas=4")
-        advice = eventually(lambda: re.search(
-            r"node 4, which was removed.*\n.*\n(.*)", site.kubectl("logs", "quorate-3"))[1])
+        advice = eventually(
+            lambda: re.search(
+                r"node 4, which was removed.*\n.*\n(.*)", site.kubectl("logs", "quorate-3")
+            )[1]
+        )
         site.shell(advice)
         site.wait_for_nodes(1, 2, 3, 104)
         site.kubectl("delete", "pod", "quorate-3")  # the volume keeps its number
@@ -263,8 +327,14 @@ def test_the_survivor_of_a_lost_majority_has_the_data(site):
     eventually(lambda: [node["id"] for node in site.members()], [1, 2, 3])
     site.upgrade("replicas=3")
     site.wait_for_nodes(1, 2, 3)
-    site.kubectl("delete", "--wait=false", "pvc/data-quorate-0", "pvc/data-quorate-1",
-                 "pod/quorate-0", "pod/quorate-1")
+    site.kubectl(
+        "delete",
+        "--wait=false",
+        "pvc/data-quorate-0",
+        "pvc/data-quorate-1",
+        "pod/quorate-0",
+        "pod/quorate-1",
+    )
     site.kubectl("wait", "pod/quorate-2", "--for=condition=Ready=False", "--timeout=3m")
     site.follow_guide("--survivor")
     site.follow_guide("helm uninstall")
@@ -275,16 +345,33 @@ def test_the_survivor_of_a_lost_majority_has_the_data(site):
 @pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
 def test_the_workers_run_a_task_and_a_stream_job(site):
     site.follow_guide("token create workers")
-    site.upgrade("taskWorkers.replicas=1", "streamWorkers.args={--python,python3}",
-                 "streamWorkers.replicas=1", "streamWorkers.tokenSecret=quorate-workers")
+    site.upgrade(
+        "taskWorkers.replicas=1",
+        "streamWorkers.args={--python,python3}",
+        "streamWorkers.replicas=1",
+        "streamWorkers.tokenSecret=quorate-workers",
+    )
     site.kubectl("rollout", "status", "deployment/quorate-task-workers", "--timeout=5m")
-    eventually(lambda: len(site.lab.get(
-        "pods", "--selector=app.kubernetes.io/component=task-worker")["items"]), 1)
+    eventually(
+        lambda: len(
+            site.lab.get("pods", "--selector=app.kubernetes.io/component=task-worker")["items"]
+        ),
+        1,
+    )
     site.quorate(*PREPARE_QUEUE.split())
 
     def shell(script, **options):
-        return site.kubectl("exec", "-i", "deployment/quorate-task-workers", "--", "sh", "-ec",
-                            script, **{"input": "", **options})
+        return site.kubectl(
+            "exec",
+            "-i",
+            "deployment/quorate-task-workers",
+            "--",
+            "sh",
+            "-ec",
+            script,
+            **{"input": "", **options},
+        )
+
     use_workers(shell)
     assert shell("ls /tls") == "ca.crt\n"
 

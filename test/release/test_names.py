@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The public names follow their conventions, and the names of 0.3.0 either work or are refused."""
+
 import hashlib
 import json
 import pathlib
@@ -17,8 +18,14 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
 def quorate(*words):
-    return subprocess.run([BINARY, *words], capture_output=True, text=True, timeout=60,
-                          stdin=subprocess.DEVNULL, check=False)
+    return subprocess.run(
+        [BINARY, *words],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        stdin=subprocess.DEVNULL,
+        check=False,
+    )
 
 
 @pytest.fixture(scope="module", name="node")
@@ -42,11 +49,13 @@ def a_redis_connection(node):
 
 # ---- the command line ---------------------------------------------------------------------------
 
+
 def renamed_commands():
     """Returns pairs such as ("queue ls", "queue list") from the table in the changelog."""
     pairs = []
-    for former, current in re.findall(r"^\| command \| (.*) \| (.*) \|$",
-                                      (ROOT / "CHANGELOG.md").read_text(), re.M):
+    for former, current in re.findall(
+        r"^\| command \| (.*) \| (.*) \|$", (ROOT / "CHANGELOG.md").read_text(), re.M
+    ):
         pairs += zip(re.findall("`(.*?)`", former), re.findall("`(.*?)`", current), strict=True)
     return pairs
 
@@ -70,9 +79,24 @@ def test_a_former_command_is_refused_with_its_new_name():
 
 def test_no_page_or_message_recommends_a_former_command():
     pattern = "|".join(former for former, _ in renamed_commands())
-    found = subprocess.run(["grep", "-rInE", f"quorate ({pattern})([^a-z-]|$)", "README.md", "docs",
-                            "deploy", "examples", "programs", "src", "web/src"],
-                           cwd=ROOT, capture_output=True, text=True, check=False)
+    found = subprocess.run(
+        [
+            "grep",
+            "-rInE",
+            f"quorate ({pattern})([^a-z-]|$)",
+            "README.md",
+            "docs",
+            "deploy",
+            "examples",
+            "programs",
+            "src",
+            "web/src",
+        ],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert (found.stdout, found.stderr) == ("", "")
 
 
@@ -80,8 +104,18 @@ def test_an_audit_log_of_the_previous_release_verifies_after_its_beginning_was_r
     chains, lines = ["0" * 64], []
     for number, field in enumerate(["deed", "deed", "action"], 1):
         action, outcome = ("remove lines up to 1", chains[1]) if number == 2 else ("start", "")
-        body = json.dumps({"line": number, "at_ms": 1, "node": 1, "caller": "", "peer": "",
-                           field: action, "outcome": outcome}, separators=",:")[:-1]
+        body = json.dumps(
+            {
+                "line": number,
+                "at_ms": 1,
+                "node": 1,
+                "caller": "",
+                "peer": "",
+                field: action,
+                "outcome": outcome,
+            },
+            separators=",:",
+        )[:-1]
         chains.append(hashlib.sha256((chains[-1] + body).encode()).hexdigest())
         lines.append(f'{body},"chain":"{chains[-1]}"}}\n')
     (tmp_path / "audit.log").write_text("".join(lines[1:]))
@@ -90,9 +124,16 @@ def test_an_audit_log_of_the_previous_release_verifies_after_its_beginning_was_r
 
 # ---- Redis commands and routes ------------------------------------------------------------------
 
-@pytest.mark.parametrize("former, current", [
-    ("CACHE.SET", "CACHE.CONFIGURE"), ("TASK.SET", "TASK.CONFIGURE"), ("STREAM.LS", "STREAM.LIST"),
-    ("STREAM.REMOVE", "STREAM.DROP")])
+
+@pytest.mark.parametrize(
+    "former, current",
+    [
+        ("CACHE.SET", "CACHE.CONFIGURE"),
+        ("TASK.SET", "TASK.CONFIGURE"),
+        ("STREAM.LS", "STREAM.LIST"),
+        ("STREAM.REMOVE", "STREAM.DROP"),
+    ],
+)
 def test_a_former_redis_command_is_refused_with_its_new_name(send, former, current):
     with pytest.raises(redis.ResponseError, match=f"unknown command .*{current}"):
         send(f"{former} name")
@@ -110,8 +151,10 @@ def test_the_requests_of_the_previous_clients_work_but_are_not_documented(http, 
     send("QUEUE.SET former DELIVERIES 7")
     assert http.get("/v1/queues/former").json()["settings"]["deliveries_max"] == 7
     send("SET k v")
-    assert [post(f"kv/k/touch?ttl=1h&when={when}")["count"]
-            for when in ("if_ending", "xx", "if_forever", "nx")] == [0, 0, 1, 0]
+    assert [
+        post(f"kv/k/touch?ttl=1h&when={when}")["count"]
+        for when in ("if_ending", "xx", "if_forever", "nx")
+    ] == [0, 0, 1, 0]
 
     paths = http.get("/openapi.json").json()["paths"]
     assert not {f"/v1/caches/{{region}}/{verb}" for verb in ("put", "get", "delete")} & set(paths)
@@ -127,10 +170,18 @@ def test_the_routes_for_backups_and_stream_workers_are_marked_as_internal(http):
 
 # ---- metrics ------------------------------------------------------------------------------------
 
+
 @pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")
 def test_the_metrics_follow_the_conventions_of_prometheus(http, send):
-    for line in ("SET a 1", "EVAL return 0", "LOCK.ACQUIRE a EXCLUSIVE ada", "QUEUE.PRODUCE a 1",
-                 "CACHE.PUT default a 1", "CACHE.GET default a", "TASK.REGISTER worker"):
+    for line in (
+        "SET a 1",
+        "EVAL return 0",
+        "LOCK.ACQUIRE a EXCLUSIVE ada",
+        "QUEUE.PRODUCE a 1",
+        "CACHE.PUT default a 1",
+        "CACHE.GET default a",
+        "TASK.REGISTER worker",
+    ):
         send(line)
     http.post("/jobs/submit", content="SELECT 1").raise_for_status()
     http.post("/cluster/backups").raise_for_status()
@@ -142,8 +193,14 @@ def test_the_metrics_follow_the_conventions_of_prometheus(http, send):
             if f"# TYPE {name} " not in page:
                 kind = "counter" if name.endswith("_total") else "gauge"
                 page += f"# HELP {name} Rare.\n# TYPE {name} {kind}\n{name} 0\n"
-    done = subprocess.run(["promtool", "check", "metrics"], input=page, capture_output=True,
-                          text=True, timeout=60, check=False)
+    done = subprocess.run(
+        ["promtool", "check", "metrics"],
+        input=page,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
     assert done.returncode == 0, done.stdout + done.stderr
     # promtool does not know these units, and accepts a unit in the middle of a name.
     assert not re.findall(r"# TYPE \w+_(?:micros|millis|nanos|percent|bytes_max)[_ ].*", page)

@@ -3,6 +3,7 @@
 
 QUORATE_PACKAGES names a directory that ./dev package has written. Without it, they are built.
 """
+
 import base64
 import contextlib
 import json
@@ -22,7 +23,6 @@ import redis
 import yaml
 
 import kafka_server
-from cluster import BINARY
 from containers import Podman, eventually, require, run
 from guide import check_kafka_examples
 from kubernetes_lab import obstacle
@@ -46,10 +46,14 @@ def test_the_debian_package_contains_a_working_server_and_its_units(packages, tm
     run("dpkg-deb", "--extract", package, tmp_path)
     version = run("dpkg-deb", "--field", package, "Version").strip()
     assert run(tmp_path / "usr/bin/quorate", "--version") == f"quorate {version}\n"
-    for name in ("lib/systemd/system/quorate.service", "lib/systemd/system/quorate-worker.service",
-                 "lib/systemd/system/quorate-archiver.service", "usr/bin/quorate-bench",
-                 "usr/share/doc/quorate/deploy/haproxy/haproxy.cfg",
-                 "usr/share/bash-completion/completions/quorate"):
+    for name in (
+        "lib/systemd/system/quorate.service",
+        "lib/systemd/system/quorate-worker.service",
+        "lib/systemd/system/quorate-archiver.service",
+        "usr/bin/quorate-bench",
+        "usr/share/doc/quorate/deploy/haproxy/haproxy.cfg",
+        "usr/share/bash-completion/completions/quorate",
+    ):
         assert (tmp_path / name).stat().st_size > 0, name
     documents = tmp_path / "usr/share/doc/quorate"
     linked = re.findall(r"\]\(([\w./-]+\.md)", (documents / "README.md").read_text())
@@ -62,8 +66,12 @@ def test_the_package_of_the_stream_engine_brings_its_libraries(packages, tmp_pat
     package = next(packages.glob("quorate-stream_*.deb"))
     run("dpkg-deb", "--extract", package, tmp_path)
     (tmp_path / "job.sql").write_text("SELECT 6 * 7 AS answer")
-    done = run(tmp_path / "usr/bin/quorate-stream", "run", tmp_path / "job.sql",
-               env={"PATH": os.environ["PATH"]})
+    done = run(
+        tmp_path / "usr/bin/quorate-stream",
+        "run",
+        tmp_path / "job.sql",
+        env={"PATH": os.environ["PATH"]},
+    )
     assert done == '{"answer":42}\n'
     libraries = run("ldd", tmp_path / "usr/bin/quorate-stream")
     assert f"{tmp_path}/usr/lib/quorate/libduckdb.so" in libraries.replace("/bin/../", "/")
@@ -71,8 +79,14 @@ def test_the_package_of_the_stream_engine_brings_its_libraries(packages, tmp_pat
 
 @pytest.mark.soak
 def test_the_embedded_example_builds_against_the_cpp_library_alone(packages, tmp_path):
-    run("tar", "-xf", next(packages.glob("quorate-cpp-*.tar.gz")), "--strip-components=1",
-        "-C", tmp_path)
+    run(
+        "tar",
+        "-xf",
+        next(packages.glob("quorate-cpp-*.tar.gz")),
+        "--strip-components=1",
+        "-C",
+        tmp_path,
+    )
     flags = run("pkg-config", "--cflags", "--libs", tmp_path / "lib/pkgconfig/quorate.pc").split()
     run("c++", "-std=c++20", "share/doc/quorate-cpp/embedded_shop.cc", *flags, cwd=tmp_path)
     assert "new checkout for ada" in run(tmp_path / "a.out", cwd=tmp_path)
@@ -84,11 +98,22 @@ def missing_hardening(program):
     Debian's static Lua brings __stack_chk_fail and some fortified functions even into an unhardened
     server. So this looks at the recorded compiler options, and at a function that only we call.
     """
-    text = run("readelf", "--wide", "--program-headers", "--dynamic", "--dyn-syms",
-               "--string-dump=.GCC.command.line", program)
-    patterns = {"PIE": r"\(FLAGS_1\).* PIE", "RELRO": "GNU_RELRO", "BIND_NOW": "BIND_NOW",
-                "non-executable stack": r"GNU_STACK.* RW ",
-                "stack protector": r"GNU C.* -fstack-protector-strong(?!.*-fno-stack-protector)"}
+    text = run(
+        "readelf",
+        "--wide",
+        "--program-headers",
+        "--dynamic",
+        "--dyn-syms",
+        "--string-dump=.GCC.command.line",
+        program,
+    )
+    patterns = {
+        "PIE": r"\(FLAGS_1\).* PIE",
+        "RELRO": "GNU_RELRO",
+        "BIND_NOW": "BIND_NOW",
+        "non-executable stack": r"GNU_STACK.* RW ",
+        "stack protector": r"GNU C.* -fstack-protector-strong(?!.*-fno-stack-protector)",
+    }
     # The static server has no symbols, but it is linked from the objects of the dynamic one.
     if "(NEEDED)" in text:
         patterns["fortify"] = "UND __snprintf_chk"
@@ -96,30 +121,63 @@ def missing_hardening(program):
 
 
 @pytest.mark.soak
-@pytest.mark.skipif(not os.environ.get("QUORATE_PACKAGES"),
-                    reason="only ./dev package hardens the programs; set QUORATE_PACKAGES")
+@pytest.mark.skipif(
+    not os.environ.get("QUORATE_PACKAGES"),
+    reason="only ./dev package hardens the programs; set QUORATE_PACKAGES",
+)
 def test_every_packaged_program_is_hardened(packages, tmp_path):
     for package in packages.glob("*.deb"):
         run("dpkg-deb", "--extract", package, tmp_path)
-    run("tar", "-xf", next(packages.glob("quorate-*-linux-*.tar.gz")), "--strip-components=1",
-        "-C", tmp_path)
-    missing = {str(program.relative_to(tmp_path)): missing_hardening(program)
-               for program in [tmp_path / "quorate", *tmp_path.glob("usr/bin/*")]}
+    run(
+        "tar",
+        "-xf",
+        next(packages.glob("quorate-*-linux-*.tar.gz")),
+        "--strip-components=1",
+        "-C",
+        tmp_path,
+    )
+    missing = {
+        str(program.relative_to(tmp_path)): missing_hardening(program)
+        for program in [tmp_path / "quorate", *tmp_path.glob("usr/bin/*")]
+    }
     assert len(missing) == 4 and not any(missing.values()), str(missing)
 
 
-@pytest.mark.parametrize("option, missing", [
-    ("-pie", []), ("-static-pie", []), ("-no-pie", ["PIE"]), ("-Wl,-z,norelro", ["RELRO"]),
-    ("-Wl,-z,lazy", ["BIND_NOW"]), ("-Wl,-z,execstack", ["non-executable stack"]),
-    ("-fno-stack-protector", ["stack protector"]), ("-U_FORTIFY_SOURCE", ["fortify"])])
+@pytest.mark.parametrize(
+    "option, missing",
+    [
+        ("-pie", []),
+        ("-static-pie", []),
+        ("-no-pie", ["PIE"]),
+        ("-Wl,-z,norelro", ["RELRO"]),
+        ("-Wl,-z,lazy", ["BIND_NOW"]),
+        ("-Wl,-z,execstack", ["non-executable stack"]),
+        ("-fno-stack-protector", ["stack protector"]),
+        ("-U_FORTIFY_SOURCE", ["fortify"]),
+    ],
+)
 def test_the_build_options_pass_the_hardening_check(option, missing, tmp_path):
-    block = re.search(r"^if\(QUORATE_HARDEN\)(.*?)^endif",
-                      (ROOT / "cmake/compiler.cmake").read_text(), re.M | re.S)[1]
+    block = re.search(
+        r"^if\(QUORATE_HARDEN\)(.*?)^endif",
+        (ROOT / "cmake/compiler.cmake").read_text(),
+        re.M | re.S,
+    )[1]
     options = " ".join(re.findall(r"_options\((.*?)\)", block, re.S)).split()
-    run("gcc", "-Og", "-s", *options, option, "-o", tmp_path / "program", "-xc", "-", input="""
+    run(
+        "gcc",
+        "-Og",
+        "-s",
+        *options,
+        option,
+        "-o",
+        tmp_path / "program",
+        "-xc",
+        "-",
+        input="""
         #include <stdio.h>
         int main(void) { char text[16]; snprintf(text, 16, "%d", getchar()); return puts(text); }
-        """)
+        """,
+    )
     assert missing_hardening(tmp_path / "program") == missing
 
 
@@ -133,24 +191,52 @@ def test_the_list_of_dependencies_has_versions_and_licences(packages):
 
 @pytest.mark.soak
 def test_the_tarball_server_runs_without_shared_libraries(packages, tmp_path):
-    run("tar", "-xf", next(packages.glob("quorate-*-linux-*.tar.gz")), "--strip-components=1",
-        "-C", tmp_path)
+    run(
+        "tar",
+        "-xf",
+        next(packages.glob("quorate-*-linux-*.tar.gz")),
+        "--strip-components=1",
+        "-C",
+        tmp_path,
+    )
     (tmp_path / "etc").mkdir()
     (tmp_path / "etc/hosts").write_text("".join(f"{Network.host(n)} db{n}\n" for n in (1, 2, 3)))
     # Without an override, a static glibc would obey this file and never read /etc/hosts.
     (tmp_path / "etc/nsswitch.conf").write_text("hosts: resolve\n")
     with Network(3) as network, contextlib.ExitStack() as stack:
+
         def program(number):
-            return ["nsenter", f"--net=/run/netns/{network.namespace(number)}", "unshare",
-                    f"--root={tmp_path}", "/quorate"]
+            return [
+                "nsenter",
+                f"--net=/run/netns/{network.namespace(number)}",
+                "unshare",
+                f"--root={tmp_path}",
+                "/quorate",
+            ]
 
         run(*program(1), "init", "db1", "db2", "db3", "--dir", "/made")
         for number in (1, 2, 3):
             own = f"/made/node-{number}"
-            stack.callback(stack.enter_context(subprocess.Popen(
-                [*program(number), "server", "--config", f"{own}/quorate.conf", "--data",
-                 f"{own}/data", "--tls-directory", own, "--storage-segment-bytes", "1MiB",
-                 "--access-root-token-file", f"{own}/root.token"])).kill)
+            stack.callback(
+                stack.enter_context(
+                    subprocess.Popen(
+                        [
+                            *program(number),
+                            "server",
+                            "--config",
+                            f"{own}/quorate.conf",
+                            "--data",
+                            f"{own}/data",
+                            "--tls-directory",
+                            own,
+                            "--storage-segment-bytes",
+                            "1MiB",
+                            "--access-root-token-file",
+                            f"{own}/root.token",
+                        ]
+                    )
+                ).kill
+            )
         client = ["--tls-authority", "/made/ca.pem", "--token", "@/made/root.token", "--node"]
         eventually(lambda: run(*program(1), "kv", "put", "greeting", "hello", *client, "db2:8001"))
         eventually(lambda: run(*program(1), "kv", "get", "greeting", *client, "db3:8001"), "hello")
@@ -171,20 +257,30 @@ def test_a_wheel_built_in_the_tree_leaves_nothing_untracked(tmp_path):
     shutil.copy(ROOT / ".gitignore", tree)
     run("git", "init", "-q", tree)
     run("git", "-C", tree, "add", ".")
-    run(sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "--no-build-isolation",
-        "clients/python", cwd=tree)
+    run(
+        sys.executable,
+        "-m",
+        "pip",
+        "wheel",
+        "-q",
+        "--no-deps",
+        "--no-build-isolation",
+        "clients/python",
+        cwd=tree,
+    )
     assert list(tree.glob("*.whl"))
     assert run("git", "-C", tree, "ls-files", "--others", "--exclude-standard") == ""
 
 
 @pytest.mark.soak
 def test_the_source_archive_contains_the_build_files(packages):
-    archive, = (path for path in packages.glob("quorate-*.tar.gz") if path.name.count("-") == 1)
+    (archive,) = (path for path in packages.glob("quorate-*.tar.gz") if path.name.count("-") == 1)
     with tarfile.open(archive) as sources:
         assert archive.name.replace(".tar.gz", "/CMakeLists.txt") in sources.getnames()
 
 
 # ---- containers ---------------------------------------------------------------------------------
+
 
 @pytest.fixture(scope="module")
 def images(packages, tmp_path_factory):
@@ -194,11 +290,17 @@ def images(packages, tmp_path_factory):
         made("load", "-i", next(packages.glob("quorate-image-*.tar")))
         made.image = made("images", "--format", "{{.Repository}}:{{.Tag}}").strip()
         suite = re.search("^VERSION_CODENAME=(.*)", open("/etc/os-release").read(), re.M)[1]
-        run("mmdebstrap", "--variant=apt", "--include=systemd,haproxy,prometheus",
+        run(
+            "mmdebstrap",
+            "--variant=apt",
+            "--include=systemd,haproxy,prometheus",
             *(f"--customize-hook=copy-in {package} /root" for package in packages.glob("*.deb")),
             '--customize-hook=chroot "$1" sh -c '
             '"apt-get install -y --no-install-recommends /root/*.deb"',
-            '--customize-hook=chroot "$1" systemctl disable haproxy prometheus', suite, root)
+            '--customize-hook=chroot "$1" systemctl disable haproxy prometheus',
+            suite,
+            root,
+        )
         made("import", root, MACHINE)
         root.unlink()
         yield made
@@ -214,8 +316,10 @@ def podman(images, request):
 
 def on_network(network, number, hosts):
     """Returns the options that put a container into a namespace, where host N has address N."""
-    return [f"--network=ns:/run/netns/{network.namespace(number)}",
-            *(f"--add-host={host}:{network.host(at)}" for at, host in enumerate(hosts, 1))]
+    return [
+        f"--network=ns:/run/netns/{network.namespace(number)}",
+        *(f"--add-host={host}:{network.host(at)}" for at, host in enumerate(hosts, 1)),
+    ]
 
 
 @pytest.mark.soak
@@ -239,20 +343,35 @@ def test_the_production_guide_works_with_systemd_and_haproxy(podman, tmp_path):
     with Network(4) as network, inside(network.namespace(4)):
         for number, host in enumerate(hosts, 1):
             # The sandbox of the unit needs the capability, to create its mount namespace.
-            podman("run", "-d", "--name", host, "--systemd=always", "--cap-add=SYS_ADMIN",
-                   *on_network(network, number, hosts), MACHINE, "/lib/systemd/systemd")
+            podman(
+                "run",
+                "-d",
+                "--name",
+                host,
+                "--systemd=always",
+                "--cap-add=SYS_ADMIN",
+                *on_network(network, number, hosts),
+                MACHINE,
+                "/lib/systemd/systemd",
+            )
         url = on("balancer", f"quorate init db1 db2 db3 --hosts {network.host(4)}")
         for number, host in enumerate(hosts[:3], 1):
             copy(f"quorate-cluster/node-{number}", host, f"/root/node-{number}")
             eventually(lambda host=host: on(host, "systemctl is-active multi-user.target"))
             on(host, f"node-{number}/install")
         eventually(lambda: operator("quorate cluster status"))
-        on("balancer", "cp quorate-cluster/ca.pem /etc/haproxy/quorate-ca.pem\n"
-                       "cp /usr/share/doc/quorate/deploy/haproxy/haproxy.cfg /etc/haproxy\n"
-                       "systemctl start haproxy")
+        on(
+            "balancer",
+            "cp quorate-cluster/ca.pem /etc/haproxy/quorate-ca.pem\n"
+            "cp /usr/share/doc/quorate/deploy/haproxy/haproxy.cfg /etc/haproxy\n"
+            "systemctl start haproxy",
+        )
         podman("cp", "balancer:/root/quorate-cluster/ca.pem", tmp_path)
-        client = redis.Redis.from_url(url.replace("db1", network.host(4)), socket_timeout=10,
-                                      ssl_ca_certs=str(tmp_path / "ca.pem"))
+        client = redis.Redis.from_url(
+            url.replace("db1", network.host(4)),
+            socket_timeout=10,
+            ssl_ca_certs=str(tmp_path / "ca.pem"),
+        )
         eventually(lambda: client.set("greeting", "hello"))
         for number in (1, 2, 3):  # one of them has the client's connection
             network.isolate(number)
@@ -274,14 +393,18 @@ def test_the_production_guide_works_with_systemd_and_haproxy(podman, tmp_path):
         on("db2", f"kill -KILL {killed}")
         eventually(lambda: pid("db2") not in (0, killed), True)
         for host in ("db1", "db2"):
-            eventually(lambda host=host: operator(f"quorate kv get greeting --node {host}:8001"),
-                       "hello")
+            eventually(
+                lambda host=host: operator(f"quorate kv get greeting --node {host}:8001"), "hello"
+            )
 
         token = operator("quorate token create worker --grant writer")
-        on("db3", "install -m 644 node-3/ca.pem /etc/quorate-ca.pem\n"
-                  f"printf '%s\\n' QUORATE_NODES=db1:8001,db2:8001 QUORATE_TOKEN={token} "
-                  "QUORATE_TLS_AUTHORITY=/etc/quorate-ca.pem >/etc/quorate/worker.env\n"
-                  "systemctl enable --now quorate-worker")
+        on(
+            "db3",
+            "install -m 644 node-3/ca.pem /etc/quorate-ca.pem\n"
+            f"printf '%s\\n' QUORATE_NODES=db1:8001,db2:8001 QUORATE_TOKEN={token} "
+            "QUORATE_TLS_AUTHORITY=/etc/quorate-ca.pem >/etc/quorate/worker.env\n"
+            "systemctl enable --now quorate-worker",
+        )
         assert operator("cd /; timeout 120 quorate exec -- id -un") == "quorate-worker"
         on("db3", "systemctl restart quorate-worker")
         assert operator("cd /; timeout 120 quorate exec -- echo again") == "again"
@@ -293,8 +416,10 @@ def test_the_production_guide_works_with_systemd_and_haproxy(podman, tmp_path):
 
 def check_stream_worker_unit(machine, operator, token):
     unit, settings = "quorate-stream-worker", "/etc/quorate/stream-worker.env"
-    machine(f"printf '%s\\n' 'OPTIONS=\"--cluster db1:7001,db2:7001\"' QUORATE_TOKEN={token} "
-            f"QUORATE_TLS_AUTHORITY=/etc/quorate-ca.pem >{settings}")
+    machine(
+        f"printf '%s\\n' 'OPTIONS=\"--cluster db1:7001,db2:7001\"' QUORATE_TOKEN={token} "
+        f"QUORATE_TLS_AUTHORITY=/etc/quorate-ca.pem >{settings}"
+    )
     operator(f"quorate {PREPARE_QUEUE}")
     without_python = STREAM_JOB.split("$$;")[1].replace("twice(amount)", "amount")
     operator(f"echo {shlex.quote(without_python)} >totals.sql; quorate stream submit totals.sql")
@@ -311,8 +436,12 @@ def check_stream_worker_unit(machine, operator, token):
 
 
 def dashboard_queries():
-    return [target["expr"] for path in (ROOT / "deploy/grafana").glob("*.json")
-            for panel in json.loads(path.read_text())["panels"] for target in panel["targets"]]
+    return [
+        target["expr"]
+        for path in (ROOT / "deploy/grafana").glob("*.json")
+        for panel in json.loads(path.read_text())["panels"]
+        for target in panel["targets"]
+    ]
 
 
 @contextlib.contextmanager
@@ -321,15 +450,27 @@ def composed(podman, folder, profile, stand_ins):
     require("docker-compose")
     (folder / "stand-ins.yaml").write_text(json.dumps({"services": stand_ins}))
     socket = f"unix://{podman.folder}/api"
-    compose = ["env", f"DOCKER_HOST={socket}", "docker-compose", "--profile", profile, "-f",
-               ROOT / "deploy/compose/compose.yaml", "-f", folder / "stand-ins.yaml"]
+    compose = [
+        "env",
+        f"DOCKER_HOST={socket}",
+        "docker-compose",
+        "--profile",
+        profile,
+        "-f",
+        ROOT / "deploy/compose/compose.yaml",
+        "-f",
+        folder / "stand-ins.yaml",
+    ]
     # Podman creates its bridge and firewall rules in this namespace, and not on the host.
     with Network(1) as network, inside(network.namespace(1)), contextlib.ExitStack() as stack:
         # The bridge's MAC address can change when a container joins. Unless the change is
         # announced, the earlier containers lose their DNS server until their ARP entries expire.
         pathlib.Path("/proc/sys/net/ipv4/conf/all/arp_notify").write_text("1")
-        stack.callback(stack.enter_context(subprocess.Popen(
-            [*podman.command, "system", "service", "--time=0", socket])).terminate)
+        stack.callback(
+            stack.enter_context(
+                subprocess.Popen([*podman.command, "system", "service", "--time=0", socket])
+            ).terminate
+        )
         eventually(lambda: run(*compose, "ps"))
         stack.callback(run, *compose, "down", "--timeout", "0", "--volumes")
         stack.callback(podman.print_logs)
@@ -343,9 +484,12 @@ def test_compose_serves_one_address_while_each_node_is_killed(podman, tmp_path):
     Grafana is not started, but each query of its dashboards must return a series.
     """
     stand_ins = {
-        "load-balancer": {"image": MACHINE,
-                          "command": ["haproxy", "-f", "/usr/local/etc/haproxy/haproxy.cfg"]},
-        "prometheus": {"image": MACHINE, "command": ["prometheus"]}}
+        "load-balancer": {
+            "image": MACHINE,
+            "command": ["haproxy", "-f", "/usr/local/etc/haproxy/haproxy.cfg"],
+        },
+        "prometheus": {"image": MACHINE, "command": ["prometheus"]},
+    }
 
     def shell(script, **options):
         return run(*compose, "exec", "-T", "task-worker", "sh", "-ec", script, **options)
@@ -356,13 +500,26 @@ def test_compose_serves_one_address_while_each_node_is_killed(podman, tmp_path):
             return json.load(got)["data"]["result"][0]["value"][1]
 
     with composed(podman, tmp_path, "monitoring", stand_ins) as compose:
-        run(*compose, "up", "--detach", "db1", "db2", "db3", "load-balancer", "task-worker",
-            "stream-worker", "prometheus")
+        run(
+            *compose,
+            "up",
+            "--detach",
+            "db1",
+            "db2",
+            "db3",
+            "load-balancer",
+            "task-worker",
+            "stream-worker",
+            "prometheus",
+        )
         client = redis.Redis("127.0.0.1", 7001, socket_timeout=10)
         eventually(lambda: client.set("greeting", "hello"))
         use_workers(shell)
-        assert shell("""python3 -c 'import quorate
-print(quorate.Client(["load-balancer:8001"]).get("greeting").text)'""") == "hello\n"
+        assert (
+            shell("""python3 -c 'import quorate
+print(quorate.Client(["load-balancer:8001"]).get("greeting").text)'""")
+            == "hello\n"
+        )
         shell("quorate kv put a b; quorate kv get absent || quorate backup /tmp/backup")
         for query in dashboard_queries():
             if "quorate_node_retries_total" not in query:  # exists only after a failure
@@ -381,29 +538,56 @@ def test_compose_runs_the_kafka_examples(podman, tmp_path):
     """Our broker stands in for the image, and gets its settings from the variables as that does."""
     require("java", "mvn")
     services = yaml.safe_load((ROOT / "deploy/compose/compose.yaml").read_text())["services"]
-    (tmp_path / "server.properties").write_text("".join(
-        f"{name.removeprefix('KAFKA_').lower().replace('_', '.')}={value}\n"
-        for name, value in services["kafka"]["environment"].items()))
+    (tmp_path / "server.properties").write_text(
+        "".join(
+            f"{name.removeprefix('KAFKA_').lower().replace('_', '.')}={value}\n"
+            for name, value in services["kafka"]["environment"].items()
+        )
+    )
     java = pathlib.Path(shutil.which("java")).resolve()
     start = f"{java} -cp '{kafka_server.jars()}/*'"
     mounted = [java.parents[1], *pathlib.Path("/etc").glob("java*"), kafka_server.jars(), tmp_path]
-    stand_in = {"image": MACHINE, "working_dir": str(tmp_path),
-                "volumes": [f"{path}:{path}:ro" for path in mounted],
-                "command": ["sh", "-ec", f"""
+    stand_in = {
+        "image": MACHINE,
+        "working_dir": str(tmp_path),
+        "volumes": [f"{path}:{path}:ro" for path in mounted],
+        "command": [
+            "sh",
+            "-ec",
+            f"""
                     {start} kafka.tools.StorageTool format -t {kafka_server.CLUSTER_ID} \\
                       -c server.properties
-                    exec {start} kafka.Kafka server.properties"""]}
+                    exec {start} kafka.Kafka server.properties""",
+        ],
+    }
     with composed(podman, tmp_path, "kafka", {"kafka": stand_in}) as compose:
         run(*compose, "up", "--detach", "stream-worker", "kafka")
-        eventually(lambda: run(*compose, "exec", "-T", "kafka", "bash", "-c",
-                               ": </dev/tcp/kafka/19092"))
-        check_kafka_examples(lambda script: run(
-            *compose, "run", "-T", "--rm", "-v", f"{ROOT}/examples:/data/examples:ro", "-e",
-            "BROKERS=kafka:19092", "-e", "NODES=db1:8001", "--entrypoint", "sh", "stream-worker",
-            "-ec", script))
+        eventually(
+            lambda: run(*compose, "exec", "-T", "kafka", "bash", "-c", ": </dev/tcp/kafka/19092")
+        )
+        check_kafka_examples(
+            lambda script: run(
+                *compose,
+                "run",
+                "-T",
+                "--rm",
+                "-v",
+                f"{ROOT}/examples:/data/examples:ro",
+                "-e",
+                "BROKERS=kafka:19092",
+                "-e",
+                "NODES=db1:8001",
+                "--entrypoint",
+                "sh",
+                "stream-worker",
+                "-ec",
+                script,
+            )
+        )
 
 
 # ---- Kubernetes ---------------------------------------------------------------------------------
+
 
 @contextlib.contextmanager
 def api_server(folder):
@@ -411,21 +595,46 @@ def api_server(folder):
     run("openssl", "genrsa", "-out", folder / "accounts.key", "2048")
     (folder / "tokens").write_text("secret,admin,1,system:masters\n")
     config = folder / "kubeconfig"
-    config.write_text(json.dumps({
-        "apiVersion": "v1", "kind": "Config", "current-context": "test",
-        "clusters": [{"name": "test", "cluster": {
-            "server": "https://127.0.0.1:6443", "insecure-skip-tls-verify": True}}],
-        "users": [{"name": "test", "user": {"token": "secret"}}],
-        "contexts": [{"name": "test",
-                      "context": {"cluster": "test", "user": "test", "namespace": "shop"}}]}))
+    config.write_text(
+        json.dumps(
+            {
+                "apiVersion": "v1",
+                "kind": "Config",
+                "current-context": "test",
+                "clusters": [
+                    {
+                        "name": "test",
+                        "cluster": {
+                            "server": "https://127.0.0.1:6443",
+                            "insecure-skip-tls-verify": True,
+                        },
+                    }
+                ],
+                "users": [{"name": "test", "user": {"token": "secret"}}],
+                "contexts": [
+                    {
+                        "name": "test",
+                        "context": {"cluster": "test", "user": "test", "namespace": "shop"},
+                    }
+                ],
+            }
+        )
+    )
     config.chmod(0o600)
     commands = [
         ["etcd", "--unsafe-no-fsync"],
-        ["kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs",
-         "--token-auth-file=tokens", "--service-account-issuer=https://kubernetes.default.svc",
-         "--service-account-key-file=accounts.key", f"--advertise-address={Network.host(1)}",
-         "--service-account-signing-key-file=accounts.key",
-         "--service-cluster-ip-range=10.96.0.0/24"]]
+        [
+            "kube-apiserver",
+            "--etcd-servers=http://127.0.0.1:2379",
+            "--cert-dir=certs",
+            "--token-auth-file=tokens",
+            "--service-account-issuer=https://kubernetes.default.svc",
+            "--service-account-key-file=accounts.key",
+            f"--advertise-address={Network.host(1)}",
+            "--service-account-signing-key-file=accounts.key",
+            "--service-cluster-ip-range=10.96.0.0/24",
+        ],
+    ]
     with open(folder / "log", "w") as log, contextlib.ExitStack() as stack:
         for command in commands:
             process = subprocess.Popen(command, cwd=folder, stdout=log, stderr=log)
@@ -442,15 +651,23 @@ class Kubelet:
 
     def __init__(self, podman, network, folder, config):
         self.podman, self.network, self.folder = podman, network, folder
-        self.kubectl = ["kubectl", "--kubeconfig", config, "--cache-dir", folder / "cache",
-                        "--warnings-as-errors"]
+        self.kubectl = [
+            "kubectl",
+            "--kubeconfig",
+            config,
+            "--cache-dir",
+            folder / "cache",
+            "--warnings-as-errors",
+        ]
 
     def get(self, name):
         return json.loads(run(*self.kubectl, "get", name, "-o", "json"))
 
     def secret(self, name):
-        return {key: base64.b64decode(value).decode()
-                for key, value in self.get(f"secret/{name}")["data"].items()}
+        return {
+            key: base64.b64decode(value).decode()
+            for key, value in self.get(f"secret/{name}")["data"].items()
+        }
 
     def mount(self, name, volume):
         path = self.folder / name / volume["name"]
@@ -476,19 +693,32 @@ class Kubelet:
 
     def start(self, number, template, *options):
         name, pod = self.HOSTS[number - 1].split(".")[0], template["spec"]
-        container, = pod["containers"]
+        (container,) = pod["containers"]
         volumes = {volume["name"]: volume for volume in pod["volumes"]}
         words = [f"--env={each['name']}={self.value(name, each)}" for each in container["env"]]
         for each in container["volumeMounts"]:
             path = self.mount(name, volumes.get(each["name"], each))
             words.append(f"--volume={path}:{each['mountPath']}" + ":ro" * ("readOnly" in each))
         return self.podman(
-            "run", *options, "--replace", "--name", name, "--hostname", name, "--read-only",
-            "--read-only-tmpfs=false", "--cap-drop=ALL", "--security-opt=no-new-privileges",
-            "--user={runAsUser}:{runAsGroup}".format(**pod["securityContext"]), *words,
+            "run",
+            *options,
+            "--replace",
+            "--name",
+            name,
+            "--hostname",
+            name,
+            "--read-only",
+            "--read-only-tmpfs=false",
+            "--cap-drop=ALL",
+            "--security-opt=no-new-privileges",
+            "--user={runAsUser}:{runAsGroup}".format(**pod["securityContext"]),
+            *words,
             *on_network(self.network, number, self.HOSTS),
-            "--entrypoint", json.dumps(container["command"]), container["image"],
-            *container["args"])
+            "--entrypoint",
+            json.dumps(container["command"]),
+            container["image"],
+            *container["args"],
+        )
 
 
 @pytest.mark.soak
@@ -499,13 +729,23 @@ def test_kubernetes_accepts_the_helm_chart_and_its_pods_serve_requests(podman, p
         kubelet = Kubelet(podman, network, tmp_path, config)
 
         def helm(*settings):
-            run("helm", "--kubeconfig", config, "upgrade", "--install", "--reuse-values", "quorate",
-                next(packages.glob("quorate-chart-*.tgz")), *(f"--set={each}" for each in settings),
-                env={**os.environ, "HOME": str(tmp_path)})
+            run(
+                "helm",
+                "--kubeconfig",
+                config,
+                "upgrade",
+                "--install",
+                "--reuse-values",
+                "quorate",
+                next(packages.glob("quorate-chart-*.tgz")),
+                *(f"--set={each}" for each in settings),
+                env={**os.environ, "HOME": str(tmp_path)},
+            )
 
         def on_node(command):
-            return podman("exec", "quorate-0", "sh", "-c",
-                          f"quorate {command} --token @/private/root.token")
+            return podman(
+                "exec", "quorate-0", "sh", "-c", f"quorate {command} --token @/private/root.token"
+            )
 
         run(*kubelet.kubectl, "create", "namespace", "shop")
         helm("image.repository=localhost/quorate", r"settings.storage\.segment_bytes=1MiB")
@@ -513,16 +753,34 @@ def test_kubernetes_accepts_the_helm_chart_and_its_pods_serve_requests(podman, p
         for number in (1, 2, 3):
             kubelet.start(number, kubelet.get("statefulset/quorate")["spec"]["template"], "-d")
         token = eventually(lambda: on_node("token create workers --grant writer")).strip()
-        run(*kubelet.kubectl, "create", "secret", "generic", "workers",
-            f"--from-literal=token={token}")
+        run(
+            *kubelet.kubectl,
+            "create",
+            "secret",
+            "generic",
+            "workers",
+            f"--from-literal=token={token}",
+        )
 
-        helm("replicas=4", "backup.enabled=true", "streamWorkers.args={--python,python3}",
-             *(f"{kind}Workers.{each}" for kind in ("task", "stream")
-               for each in ("replicas=1", "tokenSecret=workers")))
+        helm(
+            "replicas=4",
+            "backup.enabled=true",
+            "streamWorkers.args={--python,python3}",
+            *(
+                f"{kind}Workers.{each}"
+                for kind in ("task", "stream")
+                for each in ("replicas=1", "tokenSecret=workers")
+            ),
+        )
         assert [kubelet.secret(name) for name in ("quorate-tls", "quorate-root")] == secrets
-        node, tasks, streams = (kubelet.get(name)["spec"]["template"] for name in (
-            "statefulset/quorate", "deployment/quorate-task-workers",
-            "deployment/quorate-stream-workers"))
+        node, tasks, streams = (
+            kubelet.get(name)["spec"]["template"]
+            for name in (
+                "statefulset/quorate",
+                "deployment/quorate-task-workers",
+                "deployment/quorate-stream-workers",
+            )
+        )
         backup = kubelet.get("cronjob/quorate-backup")["spec"]["jobTemplate"]["spec"]["template"]
         hook = node["spec"]["containers"][0]["lifecycle"]["preStop"]
         podman("exec", "quorate-0", *hook["exec"]["command"])
@@ -530,11 +788,21 @@ def test_kubernetes_accepts_the_helm_chart_and_its_pods_serve_requests(podman, p
         for number, template in ((4, node), (5, tasks), (6, streams)):
             kubelet.start(number, template, "-d")
         eventually(lambda: on_node(PREPARE_QUEUE))
-        use_workers(lambda script, **options: podman(
-            "exec", "-i", "tasks", "sh", "-ec", script, **options))
+        use_workers(
+            lambda script, **options: podman("exec", "-i", "tasks", "sh", "-ec", script, **options)
+        )
         assert podman("exec", "tasks", "ls", "/tls") == "ca.crt\n"
-        eventually(lambda: podman("exec", "quorate-3", "curl", "-sf", "--cacert", "/tls/ca.crt",
-                                  "https://localhost:8001/readyz"))
+        eventually(
+            lambda: podman(
+                "exec",
+                "quorate-3",
+                "curl",
+                "-sf",
+                "--cacert",
+                "/tls/ca.crt",
+                "https://localhost:8001/readyz",
+            )
+        )
         kubelet.start(7, backup)
         assert len(list((tmp_path / "job/backup").glob("quorate-*.qb"))) == 1
 
@@ -550,12 +818,23 @@ def test_kubernetes_accepts_the_helm_chart_and_its_pods_serve_requests(podman, p
 
 def check_pod_security(kubelet, templates):
     """The API server must admit each pod under the strictest Pod Security Standard."""
-    run(*kubelet.kubectl, "label", "namespace", "shop",
-        "pod-security.kubernetes.io/enforce=restricted")
+    run(
+        *kubelet.kubectl,
+        "label",
+        "namespace",
+        "shop",
+        "pod-security.kubernetes.io/enforce=restricted",
+    )
     run(*kubelet.kubectl, "create", "serviceaccount", "default")
     for template in templates:
-        volumes = {"data": {"name": "data", "emptyDir": {}},  # a StatefulSet adds this one
-                   **{each["name"]: each for each in template["spec"]["volumes"]}}
-        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "pod"},
-               "spec": {**template["spec"], "volumes": list(volumes.values())}}
+        volumes = {
+            "data": {"name": "data", "emptyDir": {}},  # a StatefulSet adds this one
+            **{each["name"]: each for each in template["spec"]["volumes"]},
+        }
+        pod = {
+            "apiVersion": "v1",
+            "kind": "Pod",
+            "metadata": {"name": "pod"},
+            "spec": {**template["spec"], "volumes": list(volumes.values())},
+        }
         run(*kubelet.kubectl, "create", "--dry-run=server", "-f", "-", input=json.dumps(pod))

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """SIGINT and SIGTERM end every long-running command, whether or not its cluster responds."""
+
 import contextlib
 import os
 import pathlib
@@ -66,8 +67,9 @@ def open_files(pid):
 def has_started(process, output):
     """True once the command has printed something, or has set up a connection or its signals."""
     assert process.poll() is None, output.read_text()
-    return output.stat().st_size > 0 or any("socket:" in name or "signalfd" in name
-                                            for name in open_files(process.pid))
+    return output.stat().st_size > 0 or any(
+        "socket:" in name or "signalfd" in name for name in open_files(process.pid)
+    )
 
 
 @contextlib.contextmanager
@@ -77,9 +79,17 @@ def running(line, folder, prefix=(), **places):
     for name, value in {"DIR": folder / "dir", **places}.items():
         line = line.replace(name, str(value))
     output = folder / "output"
-    with open(output, "w") as file, subprocess.Popen(
-            [*prefix, BINARY, *line.split()], cwd=folder, stdin=subprocess.PIPE,
-            stdout=file, stderr=file, start_new_session=True) as process:
+    with (
+        open(output, "w") as file,
+        subprocess.Popen(
+            [*prefix, BINARY, *line.split()],
+            cwd=folder,
+            stdin=subprocess.PIPE,
+            stdout=file,
+            stderr=file,
+            start_new_session=True,
+        ) as process,
+    ):
         try:
             yield process, output
         finally:
@@ -100,8 +110,13 @@ def expect_to_stop(process, output, number):
 @pytest.mark.parametrize("line", CLIENTS)
 def test_a_signal_ends_a_client_of_a_cluster(cluster, redis_port, tmp_path, line, number):
     node = cluster.nodes[1]
-    with running(line, tmp_path, HTTP=f"127.0.0.1:{node.http}", RESP=f"127.0.0.1:{node.resp}",
-                 REDIS=f"127.0.0.1:{redis_port}") as (process, output):
+    with running(
+        line,
+        tmp_path,
+        HTTP=f"127.0.0.1:{node.http}",
+        RESP=f"127.0.0.1:{node.resp}",
+        REDIS=f"127.0.0.1:{redis_port}",
+    ) as (process, output):
         wait_until(lambda: has_started(process, output))
         expect_to_stop(process, output, number)
 
@@ -131,11 +146,18 @@ def test_a_signal_ends_a_command_that_needs_no_cluster(own_network, tmp_path, li
 @pytest.mark.parametrize("size", ["4g", "4GB", "4GiB", "4_096MiB", "4294967296"])
 def test_each_spelling_of_a_size_works_in_all_programs(cluster, tmp_path, size):
     (tmp_path / "one.sql").write_text("SELECT 1;")
-    for words in (["config", "check", "--data", "data", "--memory-state-max", size],
-                  ["stream", "run", "one.sql", "--memory", size]):
+    for words in (
+        ["config", "check", "--data", "data", "--memory-state-max", size],
+        ["stream", "run", "one.sql", "--memory", size],
+    ):
         subprocess.run([BINARY, *words], cwd=tmp_path, timeout=60, check=True)
     address = f"127.0.0.1:{cluster.nodes[1].http}"
     with running(f"worker --dir DIR --pool {size} --memory {size} --node {address}", tmp_path):
-        wait_until(lambda: subprocess.run(
-            [BINARY, "workers", "list", "--pool", size, "--json", "--node", address],
-            capture_output=True, text=True, timeout=60).stdout.count(str(4 << 30)))
+        wait_until(
+            lambda: subprocess.run(
+                [BINARY, "workers", "list", "--pool", size, "--json", "--node", address],
+                capture_output=True,
+                text=True,
+                timeout=60,
+            ).stdout.count(str(4 << 30))
+        )

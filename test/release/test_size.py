@@ -3,6 +3,7 @@
 
 A decrease must be recorded too, because it would otherwise hide the next increase.
 """
+
 import configparser
 import contextlib
 import pathlib
@@ -45,8 +46,11 @@ def own_redis_commands(node):
     """Our commands have a dot in their name, or date from a version 0.x, unlike Redis's."""
     with redis.Redis(port=node.resp, protocol=3, decode_responses=True) as client:
         client.response_callbacks.clear()
-        return [name for name, page in client.execute_command("COMMAND", "DOCS").items()
-                if "." in name or page["since"].startswith("0.")]
+        return [
+            name
+            for name, page in client.execute_command("COMMAND", "DOCS").items()
+            if "." in name or page["since"].startswith("0.")
+        ]
 
 
 def metrics(client):
@@ -63,22 +67,34 @@ def test_the_numbers_of_settings_commands_routes_and_metrics_match_the_baseline(
     with Cluster(directory, count=1) as cluster:
         node = cluster.start().nodes[1]
         with contextlib.closing(node.client(30)) as client:
-            found = {"settings": settings(), "cli_commands": cli_commands(),
-                     "http_operations": http_operations(client),
-                     "own_redis_commands": own_redis_commands(node), "metrics": metrics(client)}
+            found = {
+                "settings": settings(),
+                "cli_commands": cli_commands(),
+                "http_operations": http_operations(client),
+                "own_redis_commands": own_redis_commands(node),
+                "metrics": metrics(client),
+            }
     recorded = RECORDED["interfaces"]
-    changes = [f"'{name} = {recorded[name]}' to '{name} = {len(items)}'"
-               for name, items in found.items() if len(items) != recorded.getint(name)]
+    changes = [
+        f"'{name} = {recorded[name]}' to '{name} = {len(items)}'"
+        for name, items in found.items()
+        if len(items) != recorded.getint(name)
+    ]
     assert not changes, f"if this is intended, change in {FILE}: {', '.join(changes)}"
 
 
 def test_the_binary_code_size_is_within_tolerance_of_the_baseline():
     recorded = RECORDED["machine_code"]
     # A program from Clang also names GCC, which has compiled the C runtime.
-    compilers = re.findall(r"(GCC|clang)(?:: \(.*\)| version) ([\d.]+)",
-                           output_of("readelf", "--string-dump=.comment", BINARY))
-    build = (pathlib.Path(BINARY).parent.name, *sorted(set(map(" ".join, compilers))),
-             platform.machine())
+    compilers = re.findall(
+        r"(GCC|clang)(?:: \(.*\)| version) ([\d.]+)",
+        output_of("readelf", "--string-dump=.comment", BINARY),
+    )
+    build = (
+        pathlib.Path(BINARY).parent.name,
+        *sorted(set(map(" ".join, compilers))),
+        platform.machine(),
+    )
     comparable = ("release", recorded["compiler"], recorded["architecture"])
     if build != comparable:
         pytest.skip(f"unsupported here: {FILE} describes the build {comparable}, not {build}")
@@ -86,4 +102,5 @@ def test_the_binary_code_size_is_within_tolerance_of_the_baseline():
     growth = size / recorded.getint("bytes") - 1
     assert abs(growth) <= CODE_TOLERANCE, (
         f"the machine code has changed by {growth:+.1%}; if this is intended, change in {FILE}: "
-        f"'bytes = {recorded['bytes']}' to 'bytes = {size}'")
+        f"'bytes = {recorded['bytes']}' to 'bytes = {size}'"
+    )

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs `quorate test` while nodes and workers are killed."""
+
 import random
 import threading
 import time

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A GoogleTest program with every kind of verdict."""
+
 import subprocess
 
 import pytest
@@ -23,16 +24,35 @@ TEST_P(values, are_small) { EXPECT_LT(GetParam(), 2); }
 INSTANTIATE_TEST_SUITE_P(all, values, testing::Values(0, 1, 2));
 """
 VERDICTS = {
-    "suite.passes": "passed", "suite.fails": "failed", "suite.skips": "skipped",
-    "suite.DISABLED_fails": "skipped", "suite.segfaults": "crashed", "suite.exits": "crashed",
-    "suite.needs_the_one_before": "passed", "all/values.are_small/0": "passed",
-    "all/values.are_small/1": "passed", "all/values.are_small/2": "failed"}
+    "suite.passes": "passed",
+    "suite.fails": "failed",
+    "suite.skips": "skipped",
+    "suite.DISABLED_fails": "skipped",
+    "suite.segfaults": "crashed",
+    "suite.exits": "crashed",
+    "suite.needs_the_one_before": "passed",
+    "all/values.are_small/0": "passed",
+    "all/values.are_small/1": "passed",
+    "all/values.are_small/2": "failed",
+}
 
 
 @pytest.fixture(scope="module")
 def program(tmp_path_factory):
     folder = tmp_path_factory.mktemp("gtest")
     (folder / "a.cc").write_text(PROGRAM)
-    subprocess.run(["c++", "-std=c++17", "-O0", "-o", folder / "a_test", folder / "a.cc",
-                    "-lgtest", "-lgtest_main", "-lpthread"], check=True)
+    subprocess.run(
+        [
+            "c++",
+            "-std=c++17",
+            "-O0",
+            "-o",
+            folder / "a_test",
+            folder / "a.cc",
+            "-lgtest",
+            "-lgtest_main",
+            "-lpthread",
+        ],
+        check=True,
+    )
     return folder / "a_test"

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A pytest project, which runs locally or on workers."""
+
 import os
 
 import pytest

@@ -8,6 +8,7 @@ nodes and workers are killed. It prints one row for each suite.
     ./dev suites jansson attrs      only these
     ./dev suites --times 3 pluggy   only the times of both tools, by turns
 """
+
 import argparse
 import itertools
 import json
@@ -48,8 +49,14 @@ def pytest_collectreport(report):
 
 def run(*words, cwd=None, code=0, **environment):
     """Returns the completed process. If `code` is None, any exit code is accepted."""
-    done = subprocess.run([str(word) for word in words], cwd=cwd, text=True, check=False,
-                          capture_output=True, env={**os.environ, **environment})
+    done = subprocess.run(
+        [str(word) for word in words],
+        cwd=cwd,
+        text=True,
+        check=False,
+        capture_output=True,
+        env={**os.environ, **environment},
+    )
     if code is not None and done.returncode != code:
         sys.exit(f"{' '.join(map(str, words))}\n{done.stdout[-2000:]}{done.stderr[-2000:]}")
     return done
@@ -88,8 +95,10 @@ class CtestSuite:
         report = scratch / "ctest.xml"
         done = run("ctest", "--test-dir", self.tree, "--output-junit", report, code=None)
         names = {"run": "passed", "fail": "failed", "notrun": "skipped", "disabled": "skipped"}
-        return done.returncode, {case.get("name"): names[case.get("status")]
-                                 for case in ElementTree.parse(report).iter("testcase")}
+        return done.returncode, {
+            case.get("name"): names[case.get("status")]
+            for case in ElementTree.parse(report).iter("testcase")
+        }
 
     def other_tool(self):
         return ["ctest", "--test-dir", self.tree, "-j2"]
@@ -117,13 +126,15 @@ class GtestSuite:
         for program in self.found:
             report = scratch / "gtest.json"
             prefix = f"{program.name}: " if len(self.found) > 1 else ""
-            code |= run(program, f"--gtest_output=json:{report}", cwd=self.folder,
-                        code=None).returncode
+            code |= run(
+                program, f"--gtest_output=json:{report}", cwd=self.folder, code=None
+            ).returncode
             for suite in json.loads(report.read_text())["testsuites"]:
                 for test in suite["testsuite"]:
                     has_run = test["status"] == "RUN" and test["result"] != "SKIPPED"
                     verdicts[f"{prefix}{suite['name']}.{test['name']}"] = (
-                        "failed" if test.get("failures") else "passed" if has_run else "skipped")
+                        "failed" if test.get("failures") else "passed" if has_run else "skipped"
+                    )
         return code, verdicts
 
     def other_tool(self):
@@ -138,7 +149,7 @@ def unpack(archive, folder, *ignored):
         else:
             with tarfile.open(archive) as files:
                 files.extractall(scratch, filter="data")
-        inner, = pathlib.Path(scratch).iterdir()
+        (inner,) = pathlib.Path(scratch).iterdir()
         run("chmod", "-R", "u+w", inner)
         run("git", "init", "-q", cwd=inner)
         (inner / ".git/info/exclude").write_text("".join(f"{name}\n" for name in ignored))
@@ -147,6 +158,7 @@ def unpack(archive, folder, *ignored):
 
 class PytestSuite:
     """Each suite has its own virtualenv, because pytest loads every installed plugin."""
+
     tool = "pytest"
 
     def __init__(self, package, *arguments, needs=()):
@@ -163,15 +175,30 @@ class PytestSuite:
             pip = [sys.executable, "-m", "pip", "--python", self.python, "--quiet"]
             run(*pip, "install", "--no-compile", self.package, *PYTEST, *self.needs)
             with tempfile.TemporaryDirectory() as scratch:
-                run(*pip, "download", "--no-deps", "--no-binary", name, "--dest", scratch,
-                    self.package)
+                run(
+                    *pip,
+                    "download",
+                    "--no-deps",
+                    "--no-binary",
+                    name,
+                    "--dest",
+                    scratch,
+                    self.package,
+                )
                 unpack(next(pathlib.Path(scratch).iterdir()), self.folder, "__pycache__")
 
     def verdicts_alone(self, scratch):
         outcomes = scratch / "outcomes"
         (scratch / "suite_reporter.py").write_text(REPORTER)
-        done = run(*self.other_tool(), "-p", "suite_reporter", cwd=self.folder, code=None,
-                   PYTHONPATH=str(scratch), OUTCOMES=str(outcomes))
+        done = run(
+            *self.other_tool(),
+            "-p",
+            "suite_reporter",
+            cwd=self.folder,
+            code=None,
+            PYTHONPATH=str(scratch),
+            OUTCOMES=str(outcomes),
+        )
         verdicts = {}
         for line in outcomes.read_text().splitlines():
             test, outcome, was_expected = json.loads(line)
@@ -255,8 +282,16 @@ class NpmSuite:
                 run("npm", "pack", self.package, cwd=scratch)
                 unpack(next(pathlib.Path(scratch).iterdir()), self.folder, "node_modules")
             path = self.folder / "package.json"
-            path.write_text(json.dumps({**json.loads(path.read_text()), "scripts": {},
-                                        "devDependencies": self.needs, **self.settings}))
+            path.write_text(
+                json.dumps(
+                    {
+                        **json.loads(path.read_text()),
+                        "scripts": {},
+                        "devDependencies": self.needs,
+                        **self.settings,
+                    }
+                )
+            )
         if not (self.folder / "package-lock.json").exists():
             run("npm", "install", "--no-audit", "--no-fund", cwd=self.folder)
 
@@ -271,8 +306,11 @@ class NpmSuite:
                 verdicts[group] = "failed"
             for test in file["assertionResults"]:
                 status = test["status"] if test["status"] in ("passed", "failed") else "skipped"
-                add(verdicts, f"{group}::" + " > ".join([*test["ancestorTitles"], test["title"]]),
-                    status)
+                add(
+                    verdicts,
+                    f"{group}::" + " > ".join([*test["ancestorTitles"], test["title"]]),
+                    status,
+                )
         return done.returncode, verdicts
 
     def other_tool(self):
@@ -287,11 +325,15 @@ class TapeSuite(NpmSuite):
         super().prepare()
         self.files = sorted(f"test/{path.name}" for path in self.folder.glob("test/*.js"))
         self.words = ["commands", "tests.jsonl"]
-        (self.folder / "quorate-test.json").write_text(json.dumps(
-            {"setup": "npm ci", "lock": ["package-lock.json"], "keep": ["node_modules"]}))
-        (self.folder / "tests.jsonl").write_text("".join(
-            json.dumps({"name": file, "command": ["node", file], "tap": True}) + "\n"
-            for file in self.files))
+        (self.folder / "quorate-test.json").write_text(
+            json.dumps({"setup": "npm ci", "lock": ["package-lock.json"], "keep": ["node_modules"]})
+        )
+        (self.folder / "tests.jsonl").write_text(
+            "".join(
+                json.dumps({"name": file, "command": ["node", file], "tap": True}) + "\n"
+                for file in self.files
+            )
+        )
 
     def verdicts_alone(self, scratch):
         code, verdicts = 0, {}
@@ -319,34 +361,64 @@ ALL = {
     "cjson": CtestSuite("cjson", "-DENABLE_CJSON_UTILS=ON"),
     "brotli": CtestSuite("brotli"),
     # The main function of sample 9 hides a failure, which the runner reports.
-    "googletest": GtestSuite("/usr/src/googletest", "sample*[!9]_unittest",
-                             "-Dgtest_build_samples=ON"),
+    "googletest": GtestSuite(
+        "/usr/src/googletest", "sample*[!9]_unittest", "-Dgtest_build_samples=ON"
+    ),
     "yaml-cpp": GtestSuite("yaml-cpp", "yaml-cpp-tests", "-DYAML_CPP_BUILD_TESTS=ON"),
     # Without shared libraries, two targets would write the same archive at the same time.
-    "snappy": GtestSuite("snappy", "snappy_unittest", "-DSNAPPY_BUILD_BENCHMARKS=OFF",
-                         "-DBUILD_SHARED_LIBS=ON"),
+    "snappy": GtestSuite(
+        "snappy", "snappy_unittest", "-DSNAPPY_BUILD_BENCHMARKS=OFF", "-DBUILD_SHARED_LIBS=ON"
+    ),
     "attrs": PytestSuite("attrs==26.1.0", "tests", needs=(HYPOTHESIS, "cloudpickle==3.1.3")),
     "pluggy": PytestSuite("pluggy==1.7.0", "testing"),
-    "networkx": PytestSuite("networkx==3.6.1", "networkx/classes", "networkx/algorithms/tests",
-                            needs=("numpy", "sympy")),
-    "aiohappyeyeballs": PytestSuite("aiohappyeyeballs==2.7.1", "--cov-fail-under=90",
-                                    needs=("pytest-asyncio==1.5.0", "pytest-cov==7.1.0")),
-    "crispy-forms": PytestSuite("django-crispy-forms==2.7", "--ds=tests.test_settings", needs=(
-        "Django==5.2.20", "pytest-django==4.14.0", "pytest-randomly==5.1.0", "crispy-bootstrap3",
-        "crispy-bootstrap4")),
-    "iso8601": PytestSuite("iso8601==2.1.0", "--reruns=1", "--timeout=600", "--html=report.html",
-                           needs=(HYPOTHESIS, "pytz", "pytest-html==4.2.0", "pytest-timeout==2.4.0",
-                                  "pytest-rerunfailures==16.7")),
-    "syrupy": PytestSuite("syrupy==7.0.4", "tests/syrupy", "tests/examples",
-                          needs=(HYPOTHESIS, "attrs==26.1.0", "pydantic==2.14.4")),
+    "networkx": PytestSuite(
+        "networkx==3.6.1", "networkx/classes", "networkx/algorithms/tests", needs=("numpy", "sympy")
+    ),
+    "aiohappyeyeballs": PytestSuite(
+        "aiohappyeyeballs==2.7.1",
+        "--cov-fail-under=90",
+        needs=("pytest-asyncio==1.5.0", "pytest-cov==7.1.0"),
+    ),
+    "crispy-forms": PytestSuite(
+        "django-crispy-forms==2.7",
+        "--ds=tests.test_settings",
+        needs=(
+            "Django==5.2.20",
+            "pytest-django==4.14.0",
+            "pytest-randomly==5.1.0",
+            "crispy-bootstrap3",
+            "crispy-bootstrap4",
+        ),
+    ),
+    "iso8601": PytestSuite(
+        "iso8601==2.1.0",
+        "--reruns=1",
+        "--timeout=600",
+        "--html=report.html",
+        needs=(
+            HYPOTHESIS,
+            "pytz",
+            "pytest-html==4.2.0",
+            "pytest-timeout==2.4.0",
+            "pytest-rerunfailures==16.7",
+        ),
+    ),
+    "syrupy": PytestSuite(
+        "syrupy==7.0.4",
+        "tests/syrupy",
+        "tests/examples",
+        needs=(HYPOTHESIS, "attrs==26.1.0", "pydantic==2.14.4"),
+    ),
     "go-cmp": GoSuite("github.com/google/go-cmp@v0.7.0"),
     "pflag": GoSuite("github.com/spf13/pflag@v1.0.6"),
     "heck": CargoSuite("heck@0.5.0"),
     "semver": CargoSuite("semver@1.0.23"),
     "css-to-react-native": NpmSuite(
-        "css-to-react-native@3.2.0", "jest",
+        "css-to-react-native@3.2.0",
+        "jest",
         needs={"jest": "30.5.2", "@babel/plugin-transform-modules-commonjs": "^7"},
-        settings={"babel": {"plugins": ["@babel/plugin-transform-modules-commonjs"]}}),
+        settings={"babel": {"plugins": ["@babel/plugin-transform-modules-commonjs"]}},
+    ),
     "zod": NpmSuite("zod@4.6.7", "vitest", "src/v4/mini", needs={"vitest": "4.1.12"}),
     "minimist": TapeSuite("minimist@1.2.8", "commands", needs={"tape": "^5"}),
 }
@@ -359,8 +431,9 @@ def verdicts(results):
 
 
 def difference(expected, seen):
-    names = sorted(name for name in expected.keys() | seen.keys()
-                   if expected.get(name) != seen.get(name))
+    names = sorted(
+        name for name in expected.keys() | seen.keys() if expected.get(name) != seen.get(name)
+    )
     for name in names[:5]:
         print(f"    {name}: {expected.get(name)} alone, {seen.get(name)} here")
     return f"{len(names)} differ" if names else "equal"
@@ -384,8 +457,10 @@ def run_while_killing(project, words, fleet):
             continue
         if busy and fleet.ended_tasks() > ended:
             ended = fleet.ended_tasks()
-            for victim in (next(each for each in fleet.workers if each.name in busy),
-                           list(fleet.cluster.nodes.values())[kills // 2]):
+            for victim in (
+                next(each for each in fleet.workers if each.name in busy),
+                list(fleet.cluster.nodes.values())[kills // 2],
+            ):
                 victim.kill()
                 victim.start()
                 kills += 1
@@ -416,13 +491,17 @@ def compare(name, suite, scratch):
             cluster.wait_healthy()
             audit = project.call("audit")
     proof = "proved" if audit.returncode == 0 else "NOT PROVED"
-    print(f"| {name} | {suite.tool} | {len(alone)} | {code} | {here} | {there} | {killed}, "
-          f"{kills} kills, {proof} |", flush=True)
+    print(
+        f"| {name} | {suite.tool} | {len(alone)} | {code} | {here} | {there} | {killed}, "
+        f"{kills} kills, {proof} |",
+        flush=True,
+    )
     return bool(alone) and {here, there, killed} == {"equal"} and audit.returncode == 0
 
 
 def measure(words, folder, environment):
     """Returns the exit code, the wall time, and the processor time of all its processes."""
+
     def clocks():
         used = resource.getrusage(resource.RUSAGE_CHILDREN)
         return time.monotonic(), used.ru_utime + used.ru_stime
@@ -438,8 +517,10 @@ def race(name, suite, times, scratch):
     ours = [BINARY, "test", suite.words[0], "--local", *slots, *suite.words[1:]]
     environment = {"XDG_CACHE_HOME": str(scratch / "cache")}
     # The first round warms the caches, and lets both tools record the test durations.
-    turns = [[measure(words, suite.folder, environment) for words in (ours, suite.other_tool())]
-             for _ in range(times + 1)][1:]
+    turns = [
+        [measure(words, suite.folder, environment) for words in (ours, suite.other_tool())]
+        for _ in range(times + 1)
+    ][1:]
     row = f"| {name} |"
     for clock in (1, 2):
         here, there = (statistics.median(turn[tool][clock] for turn in turns) for tool in (0, 1))
@@ -451,19 +532,25 @@ def race(name, suite, times, scratch):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("names", nargs="*", metavar="SUITE", help=", ".join(ALL))
-    parser.add_argument("--times", type=int, default=0, metavar="N",
-                        help="compare only the times, N times")
+    parser.add_argument(
+        "--times", type=int, default=0, metavar="N", help="compare only the times, N times"
+    )
     arguments = parser.parse_args()
     unknown = set(arguments.names) - set(ALL)
     if unknown:
         parser.error(f"no such suite: {', '.join(sorted(unknown))}")
-    print("| suite | wall time: quorate, own tool | ratio | processor time | ratio |\n" + "|---" * 5
-          if arguments.times else
-          "| suite | tool | tests | exit code | one machine | two workers | with kills |\n"
-          + "|---" * 7, end="|\n", flush=True)
+    print(
+        "| suite | wall time: quorate, own tool | ratio | processor time | ratio |\n" + "|---" * 5
+        if arguments.times
+        else "| suite | tool | tests | exit code | one machine | two workers | with kills |\n"
+        + "|---" * 7,
+        end="|\n",
+        flush=True,
+    )
     SUITES.mkdir(parents=True, exist_ok=True)
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     # Quorate gets an empty cache folder for each suite, but Go must not build everything again.
@@ -473,8 +560,11 @@ def main():
         ALL[name].prepare()
         with tempfile.TemporaryDirectory(prefix="quorate-suite-") as folder:
             scratch = pathlib.Path(folder)
-            are_equal &= (race(name, ALL[name], arguments.times, scratch) if arguments.times
-                          else compare(name, ALL[name], scratch))
+            are_equal &= (
+                race(name, ALL[name], arguments.times, scratch)
+                if arguments.times
+                else compare(name, ALL[name], scratch)
+            )
     return 0 if are_equal else 1
 
 

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """`quorate test` on workers gives the verdicts of a local run, even if processes are killed."""
+
 import json
 import os
 import re
@@ -55,16 +56,26 @@ def project(shared, tmp_path):
 
 
 def test_a_command_list_has_the_same_verdicts_on_workers_as_locally(project):
-    project.write("tests", """true
+    project.write(
+        "tests",
+        """true
 exit 77
 echo why; exit 3
 {"name": "here", "command": "test $(basename $PWD) = project"}
 {"name": "slow", "command": "sleep 9", "timeout": 0.3}
 {"name": "one", "command": "mkdir l && sleep 0.2 && rmdir l", "needs": {"lock": "l"}}
 {"name": "two", "command": "mkdir l && sleep 0.2 && rmdir l", "needs": {"lock": "l"}}
-""")
-    expected = {"true": "passed", "exit 77": "skipped", "echo why; exit 3": "failed",
-                "here": "passed", "slow": "timed out", "one": "passed", "two": "passed"}
+""",
+    )
+    expected = {
+        "true": "passed",
+        "exit 77": "skipped",
+        "echo why; exit 3": "failed",
+        "here": "passed",
+        "slow": "timed out",
+        "one": "passed",
+        "two": "passed",
+    }
     results = project.run("commands", "tests", code=1)
     assert outcomes(results) == expected
     assert {each["worker"] for each in results.values()} <= {"w1", "w2"}
@@ -77,8 +88,9 @@ echo why; exit 3
 
 def test_a_flaky_test_is_distinguished_from_a_failed_one(project):
     project.write("tests", "mkdir x && exit 1; true\nfalse\n")
-    done = project.call("commands", "tests", "--retries", "1", "--junit", "a.xml",
-                        "--html", "a.html")
+    done = project.call(
+        "commands", "tests", "--retries", "1", "--junit", "a.xml", "--html", "a.html"
+    )
     assert done.returncode == 1
     assert re.search(r"FLAKY mkdir x", done.stdout), done.stdout
     assert re.search(r"failed on w[12], passed on w[12]", done.stdout), done.stdout
@@ -92,7 +104,9 @@ def test_a_flaky_test_is_distinguished_from_a_failed_one(project):
 
 @pytest.mark.skipif(not shutil.which("ctest"), reason="there is no ctest")
 def test_tests_that_share_a_fixture_run_on_one_machine(project):
-    project.write("build/CTestTestfile.cmake", """
+    project.write(
+        "build/CTestTestfile.cmake",
+        """
 add_test(up "sh" "-c" "echo $QUORATE_WORKER > where; sleep 1000 & echo $! > server")
 add_test(a "sh" "-c" "grep -x $QUORATE_WORKER where && kill -0 $(cat server)")
 add_test(b "sh" "-c" "grep -x $QUORATE_WORKER where && kill -0 $(cat server)")
@@ -102,7 +116,9 @@ set_tests_properties(up PROPERTIES FIXTURES_SETUP f)
 set_tests_properties(a b PROPERTIES FIXTURES_REQUIRED f)
 set_tests_properties(down PROPERTIES FIXTURES_CLEANUP f)
 set_tests_properties(up a b down PROPERTIES WORKING_DIRECTORY "%s/build")
-""" % project.folder)
+"""
+        % project.folder,
+    )
     results = project.run("ctest", "build", code=0)
     assert outcomes(results) == dict.fromkeys(["up", "a", "b", "down", "other"], "passed")
 
@@ -114,8 +130,9 @@ def test_gtest_has_the_same_verdicts_on_workers_as_locally(project, program):  #
 def test_pytest_has_the_same_verdicts_on_workers_as_locally(project):
     project.write("tests/test_a.py", PYTEST.format(count=20))
     project.write("tests/test_broken.py", "import no_such_module\n")
-    project.write("tests/test_not_here.py",
-                  "import pytest\npytest.importorskip('no_such_module')\n")
+    project.write(
+        "tests/test_not_here.py", "import pytest\npytest.importorskip('no_such_module')\n"
+    )
     here = outcomes(project.run("pytest", "--local", code=1))
     there = project.run("pytest", code=1)
     assert outcomes(there) == here
@@ -128,26 +145,32 @@ def test_pytest_has_the_same_verdicts_on_workers_as_locally(project):
 
 def test_a_failure_names_the_package_that_a_worker_lacks(project, tmp_path):
     """Only the first import succeeds, which is the one that lists the tests."""
-    project.write("test_a.py", f"""
+    project.write(
+        "test_a.py",
+        f"""
 import os, pytest
 if os.path.exists("{tmp_path}/listed"):
     pytest.importorskip("rare")
 os.mkdir("{tmp_path}/listed")
 def test_it(): pass
-""")
+""",
+    )
     results = project.run("pytest", code=1)
     assert "could not import 'rare'" in results["test_a.py::test_it"]["message"]
 
 
 def test_a_session_fixture_that_fails_in_teardown_fails_the_run(project):
-    project.write("test_a.py", """
+    project.write(
+        "test_a.py",
+        """
 import pytest
 @pytest.fixture(scope="session")
 def server():
     yield
     raise RuntimeError("it has lost a connection")
 def test_it(server): pass
-""")
+""",
+    )
     assert "failed" in outcomes(project.run("pytest", "--local", code=1)).values()
     results = project.run("pytest", code=1)
     assert outcomes(results) == {"test_a.py::test_it": "passed", "fixtures of session 1": "failed"}
@@ -179,7 +202,7 @@ def test_the_project_folder_does_not_reveal_the_secret_key_of_the_run(project):
     results = project.run("commands", "tests", code=1)
     output = next(iter(results.values()))["output"]
     assert re.fullmatch(r"\.quorate-[0-9a-f]+\n", output), output
-    stored, = (project.folder / "cache").rglob("run-*.json")
+    (stored,) = (project.folder / "cache").rglob("run-*.json")
     key = json.loads(stored.read_text())["key"]
     assert key and key[:8] not in output
 
@@ -222,17 +245,21 @@ def test_project_files_are_copied_to_workers_without_a_shared_file_system(distan
     distant.write("tool/check.sh", "#!/bin/sh\ntest $1 = $2\n").chmod(0o755)
     distant.write("large", "x" * 9_000_000)
     (distant.folder / "link").symlink_to("data")
-    distant.write("tests", f"""tool/check.sh 1 1
+    distant.write(
+        "tests",
+        f"""tool/check.sh 1 1
 tool/check.sh 1 2
 tool/check.sh $PWD {distant.folder}
 grep one link && test $(wc -c < large) = 9000000
 test ! -e ignored
 echo two >> data && test $(wc -l < data) = 2
-""")
+""",
+    )
     for _ in range(2):  # the second time, the workers have cached the files
         results = distant.run("commands", "tests", code=1)
         assert [name for name, result in results.items() if result["outcome"] != "passed"] == [
-            "tool/check.sh 1 2"]
+            "tool/check.sh 1 2"
+        ]
         assert {result["worker"] for result in results.values()} <= {"w1", "w2"}
     assert (distant.folder / "data").read_text() == "one\n", "a test has changed the client's file"
 
@@ -242,14 +269,19 @@ def test_build_outputs_and_python_modules_are_copied_to_workers(distant):
     distant.write("build/program", "#!/bin/sh\ntest -f $(dirname $0)/library.so\n").chmod(0o755)
     distant.write("build/library.so", "")
     distant.write("build/part.o", "")
-    distant.write("build/CTestTestfile.cmake", f"""
+    distant.write(
+        "build/CTestTestfile.cmake",
+        f"""
 add_test(program "{distant.folder}/build/program")
 add_test(lean "test" "!" "-e" "{distant.folder}/build/part.o")
-""")
+""",
+    )
     distant.write(".gitignore", "build\n")
     subprocess.run(["git", "init", "-q"], cwd=distant.folder, check=True)
-    assert outcomes(distant.run("ctest", "build", code=0)) == {"program": "passed",
-                                                               "lean": "passed"}
+    assert outcomes(distant.run("ctest", "build", code=0)) == {
+        "program": "passed",
+        "lean": "passed",
+    }
     distant.write("quorate-test.json", '{"omit": ["build"]}')
     distant.write("helper.py", "answer = 42\n")
     distant.write("test_it.py", "import helper\ndef test_it(): assert helper.answer == 42\n")
@@ -258,8 +290,13 @@ add_test(lean "test" "!" "-e" "{distant.folder}/build/part.o")
 
 def test_sigint_stops_the_tests_on_all_workers(project):
     project.write("tests", "".join(f"sleep {98760 + n}\n" for n in range(6)))
-    running = subprocess.Popen([BINARY, "test", "commands", "tests"], cwd=project.folder,
-                               env=project.environment, stdout=subprocess.PIPE, text=True)
+    running = subprocess.Popen(
+        [BINARY, "test", "commands", "tests"],
+        cwd=project.folder,
+        env=project.environment,
+        stdout=subprocess.PIPE,
+        text=True,
+    )
     wait_until(lambda: processes_with("sleep\x009876"), 120)
     running.send_signal(signal.SIGINT)
     output = running.communicate(timeout=60)[0]
@@ -269,10 +306,13 @@ def test_sigint_stops_the_tests_on_all_workers(project):
 
 def test_processes_that_tests_leave_behind_end_with_the_run(project, tmp_path):
     mark = f"{tmp_path}/daemon"
-    project.write("test_a.py", f"""
+    project.write(
+        "test_a.py",
+        f"""
 import subprocess
 def test_it(): subprocess.Popen(["setsid", "sh", "-c", "sleep 1000; : {mark}"])
-""")
+""",
+    )
     assert outcomes(project.run("pytest", code=0)) == {"test_a.py::test_it": "passed"}
     assert not processes_with(mark)
 
@@ -283,21 +323,31 @@ def test_a_rerun_includes_the_files_that_an_interrupted_run_had_not_collected(pr
     project.write("test_a.py", "def test_a(): pass\n")
     project.write("test_b.py", slow + "def test_b(): assert 0\n")
     project.write("test_c.py", "def test_c(): pass\n")
-    running = subprocess.Popen([BINARY, "test", "pytest", "--lazy"], cwd=project.folder,
-                               env=project.environment, stdout=subprocess.PIPE, text=True)
+    running = subprocess.Popen(
+        [BINARY, "test", "pytest", "--lazy"],
+        cwd=project.folder,
+        env=project.environment,
+        stdout=subprocess.PIPE,
+        text=True,
+    )
     ended = project.fleet.ended_tasks()
     wait_until(lambda: project.fleet.ended_tasks() > ended, 120)
     running.send_signal(signal.SIGINT)
     assert "1 of 3 ran" in running.communicate(timeout=60)[0] and running.returncode == 130
     project.write("go", "")
     assert outcomes(project.run("rerun", code=1)) == {
-        "test_a.py::test_a": "passed", "test_b.py::test_b": "failed", "test_c.py::test_c": "passed"}
+        "test_a.py::test_a": "passed",
+        "test_b.py::test_b": "failed",
+        "test_c.py::test_c": "passed",
+    }
 
 
-@pytest.mark.parametrize("command", [["test", "commands", "tests"], ["test", "pytest"],
-                                     ["exec", "--", "sleep", "98750"]])
+@pytest.mark.parametrize(
+    "command", [["test", "commands", "tests"], ["test", "pytest"], ["exec", "--", "sleep", "98750"]]
+)
 def test_sigint_stops_the_client_promptly_when_the_cluster_is_down(
-        directory, tmp_path, command, timed):
+    directory, tmp_path, command, timed
+):
     project = Project(tmp_path / "project")
     project.folder.mkdir()
     project.write("tests", "sleep 98750\n")
@@ -306,9 +356,14 @@ def test_sigint_stops_the_client_promptly_when_the_cluster_is_down(
         cluster.start()
         project.environment["QUORATE_NODES"] = nodes_of(cluster)
         with Fleet(cluster, tmp_path, 1) as fleet:
-            running = subprocess.Popen([BINARY, *command], cwd=project.folder,
-                                       env=project.environment, stdout=subprocess.PIPE,
-                                       stderr=subprocess.STDOUT, text=True)
+            running = subprocess.Popen(
+                [BINARY, *command],
+                cwd=project.folder,
+                env=project.environment,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+            )
             wait_until(lambda: fleet.get("/v1/workers")["workers"][0]["running"], 120)
             for node in cluster.nodes.values():
                 node.kill()
@@ -323,7 +378,8 @@ def test_sigint_stops_the_client_promptly_when_the_cluster_is_down(
 
 @pytest.mark.parametrize("tool", ["commands", pytest.param("pytest", marks=pytest.mark.soak)])
 def test_each_test_has_one_result_while_nodes_and_workers_are_killed(
-        directory, tmp_path, rounds, tool):
+    directory, tmp_path, rounds, tool
+):
     project = Project(tmp_path / "project")
     project.folder.mkdir()
     count = rounds(200, quick=40)

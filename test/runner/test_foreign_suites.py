@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Another project's test suite has the same verdicts as locally, even if processes are killed."""
+
 import pathlib
 import subprocess
 import sys
@@ -28,9 +29,25 @@ def attrs(tmp_path):
     archive = SUITES / f"{ATTRS}.tar.gz"
     if not archive.exists():
         SUITES.mkdir(parents=True, exist_ok=True)
-        done = subprocess.run([sys.executable, "-m", "pip", "download", "--quiet", "--no-deps",
-                               "--no-binary", "attrs", "--dest", SUITES, ATTRS.replace("-", "==")],
-                              capture_output=True, text=True, timeout=300, check=False)
+        done = subprocess.run(
+            [
+                sys.executable,
+                "-m",
+                "pip",
+                "download",
+                "--quiet",
+                "--no-deps",
+                "--no-binary",
+                "attrs",
+                "--dest",
+                SUITES,
+                ATTRS.replace("-", "=="),
+            ],
+            capture_output=True,
+            text=True,
+            timeout=300,
+            check=False,
+        )
         if done.returncode != 0:
             pytest.skip("there is no package index: " + done.stderr[-200:])
     with tarfile.open(archive) as files:

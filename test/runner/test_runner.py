@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """quorate test: programs, lists, reports, terminals and signals."""
+
 import os
 import pty
 import re
@@ -39,7 +40,10 @@ def test_cases_that_ctest_discovered_share_a_process(project, program):
         f"add_test([=[{name}]=] {project.folder}/a_test --gtest_filter={name} "
         "--gtest_also_run_disabled_tests)\n"
         f"set_tests_properties([=[{name}]=] PROPERTIES SKIP_REGULAR_EXPRESSION "
-        "[==[\\[  SKIPPED \\]]==])\n" for name in VERDICTS if "DISABLED" not in name)
+        "[==[\\[  SKIPPED \\]]==])\n"
+        for name in VERDICTS
+        if "DISABLED" not in name
+    )
     project.write("build/CTestTestfile.cmake", tests)
     results = project.run("ctest", "build", code=1)
     expected = {name: each for name, each in VERDICTS.items() if "DISABLED" not in name}
@@ -48,27 +52,39 @@ def test_cases_that_ctest_discovered_share_a_process(project, program):
 
 
 def test_a_list_of_commands_runs_as_tests(project):
-    project.write("tests", """# comment
+    project.write(
+        "tests",
+        """# comment
 true
 exit 77
 {"name": "json", "command": ["sh", "-c", "test $A-$PWD = 1-/usr"], "env": {"A": "1"}, "cwd": "/usr"}
 {"name": "slow", "command": "sleep 9", "timeout": 0.3}
 {"name": "one", "command": "mkdir l && sleep 0.2 && rmdir l", "needs": {"lock": "l"}}
 {"name": "two", "command": "mkdir l && sleep 0.2 && rmdir l", "needs": {"lock": "l"}}
-""")
+""",
+    )
     assert outcomes(project.run("commands", "tests", "-j4", code=1)) == {
-        "true": "passed", "exit 77": "skipped", "json": "passed", "slow": "timed out",
-        "one": "passed", "two": "passed"}
+        "true": "passed",
+        "exit 77": "skipped",
+        "json": "passed",
+        "slow": "timed out",
+        "one": "passed",
+        "two": "passed",
+    }
     project.write("wrong", 'true\n{"comand": "x"}\n')
     done = project.call("commands", "wrong")
     assert done.returncode == 2 and "line 2: comand is unknown" in done.stderr
 
 
 def test_junit_and_html_reports_are_written(project):
-    project.write("tests", '{"name": "bad", "command": "printf \'<\\\\033[1m&\\\\001\'; exit 1"}\n'
-                           '{"name": "flaky", "command": "mkdir x && exit 1; true"}\ntrue\n')
-    done = project.call("commands", "tests", "--retries", "1", "--junit", "a.xml",
-                        "--html", "a.html")
+    project.write(
+        "tests",
+        '{"name": "bad", "command": "printf \'<\\\\033[1m&\\\\001\'; exit 1"}\n'
+        '{"name": "flaky", "command": "mkdir x && exit 1; true"}\ntrue\n',
+    )
+    done = project.call(
+        "commands", "tests", "--retries", "1", "--junit", "a.xml", "--html", "a.html"
+    )
     assert done.returncode == 1
     suite = xml.etree.ElementTree.parse(project.folder / "a.xml").getroot()
     assert suite.tag == "testsuite"
@@ -106,17 +122,22 @@ def test_the_deadline_ends_the_run(project, timed):
 
 
 def test_wrong_usage_says_what_is_wrong(project):
-    rows = [(["pyest"], "did you mean pytest?"), (["ctest"], "not the build tree"),
-            (["commands", "x", "--shard", "3/2"], "--shard must be"), (["gtest"], "needs the path"),
-            (["commands", "x", "--slots", "many"], "--slots must be"),
-            (["commands", "x"], "cannot read x"),
-            (["gtest", "/bin/true"], "does not list its tests")]
+    rows = [
+        (["pyest"], "did you mean pytest?"),
+        (["ctest"], "not the build tree"),
+        (["commands", "x", "--shard", "3/2"], "--shard must be"),
+        (["gtest"], "needs the path"),
+        (["commands", "x", "--slots", "many"], "--slots must be"),
+        (["commands", "x"], "cannot read x"),
+        (["gtest", "/bin/true"], "does not list its tests"),
+    ]
     for words, error in rows:
         done = project.call(*words)
         assert done.returncode == 2 and error in done.stderr, (words, done.stderr)
 
 
 # ---- a terminal ---------------------------------------------------------------------------------
+
 
 class Terminal:
     """`quorate test` in a terminal of 80 columns."""
@@ -125,8 +146,11 @@ class Terminal:
         pid, self.descriptor = pty.fork()
         if pid == 0:
             os.chdir(project.folder)
-            os.execve(BINARY, [BINARY, "test", *words],
-                      {**project.environment, "TERM": "xterm", "COLUMNS": "80"})
+            os.execve(
+                BINARY,
+                [BINARY, "test", *words],
+                {**project.environment, "TERM": "xterm", "COLUMNS": "80"},
+            )
         self.pid = pid
         self.text = ""
 
@@ -153,7 +177,7 @@ def test_the_terminal_keeps_failures_and_clears_the_progress_bar(project):
     assert terminal.wait() == 1
     assert "2 tests, 2 slots on this machine" in terminal.text
     assert "━" in terminal.text and "1 of 2, 1 failed" in terminal.text
-    last = terminal.text[terminal.text.rindex("\x1b[J"):]
+    last = terminal.text[terminal.text.rindex("\x1b[J") :]
     assert "1 failed, 1 passed" in last and "━" not in last
     assert "again" in last and "quorate test --last-failed" in last
 

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """With a plugin or hook that is not known to be safe in parallel, one plain pytest runs."""
+
 import subprocess
 import sys
 
@@ -26,27 +27,45 @@ class Check:
 def pytest_configure(config): config.pluginmanager.register(Check())
 """
 # An installed plugin that turns its check off under pytest-xdist, as pytest-benchmark does.
-INSTALLED = {"gate.py": "import os\ndef pytest_runtest_call():\n"
-                        "    assert 'PYTEST_XDIST_WORKER' in os.environ\n",
-             "gate-1.dist-info/METADATA": "Name: pytest-gate\nVersion: 1\n",
-             "gate-1.dist-info/entry_points.txt": "[pytest11]\ngate = gate\n"}
+INSTALLED = {
+    "gate.py": "import os\ndef pytest_runtest_call():\n"
+    "    assert 'PYTEST_XDIST_WORKER' in os.environ\n",
+    "gate-1.dist-info/METADATA": "Name: pytest-gate\nVersion: 1\n",
+    "gate-1.dist-info/entry_points.txt": "[pytest11]\ngate = gate\n",
+}
 
 
-@pytest.mark.parametrize("files, said", [
-    ({"conftest.py": "import pytest\ndef pytest_collection(): raise pytest.UsageError('x')"},
-     "the hook pytest_collection in conftest.py"),
-    ({"conftest.py": "import pytest\ndef pytest_runtestloop(): pytest.exit('x', 1)"},
-     "the hook pytest_runtestloop"),
-    ({"conftest.py": LEAKS}, "the hook pytest_sessionfinish"),
-    ({"deep/er/conftest.py": LEAKS, "deep/er/test_b.py": PASSING}, "in deep/er/conftest.py"),
-    ({"conftest.py": REGISTERED}, "the hook pytest_sessionfinish"),
-    ({"ours.py": LEAKS, "test_b.py": "pytest_plugins = ['ours']"}, "in ours.py"),
-    (INSTALLED, "the plugin pytest-gate")])
+@pytest.mark.parametrize(
+    "files, said",
+    [
+        (
+            {"conftest.py": "import pytest\ndef pytest_collection(): raise pytest.UsageError('x')"},
+            "the hook pytest_collection in conftest.py",
+        ),
+        (
+            {"conftest.py": "import pytest\ndef pytest_runtestloop(): pytest.exit('x', 1)"},
+            "the hook pytest_runtestloop",
+        ),
+        ({"conftest.py": LEAKS}, "the hook pytest_sessionfinish"),
+        ({"deep/er/conftest.py": LEAKS, "deep/er/test_b.py": PASSING}, "in deep/er/conftest.py"),
+        ({"conftest.py": REGISTERED}, "the hook pytest_sessionfinish"),
+        ({"ours.py": LEAKS, "test_b.py": "pytest_plugins = ['ours']"}, "in ours.py"),
+        (INSTALLED, "the plugin pytest-gate"),
+    ],
+)
 def test_a_run_fails_whenever_plain_pytest_would_fail(project, files, said):  # noqa: F811
     for name, text in {"test_a.py": PASSING, **files}.items():
         project.write(name, text)
-    assert subprocess.run([sys.executable, "-m", "pytest"], cwd=project.folder, check=False,
-                          env=project.environment, capture_output=True).returncode != 0
+    assert (
+        subprocess.run(
+            [sys.executable, "-m", "pytest"],
+            cwd=project.folder,
+            check=False,
+            env=project.environment,
+            capture_output=True,
+        ).returncode
+        != 0
+    )
     done = project.call(*PYTEST, "-n2")
     assert done.returncode == 1 and said in done.stderr, done.stdout + done.stderr
     assert "cannot run in parallel" not in done.stdout
@@ -61,7 +80,9 @@ def test_the_suggested_option_keeps_a_run_parallel(project):  # noqa: F811
 
 
 def test_a_run_with_one_slot_uses_a_single_plain_pytest_process(project):  # noqa: F811
-    project.write("test_a.py", """
+    project.write(
+        "test_a.py",
+        """
 import os, pytest
 def test_leaks(): os.environ["LEAKED"] = "1"
 def test_is_plain(request):
@@ -69,14 +90,23 @@ def test_is_plain(request):
     assert not {"PYTEST_XDIST_WORKER", "PYTEST_PLUGINS", "QUORATE_PYTEST"} & set(os.environ)
 @pytest.mark.xfail
 def test_known(): assert 0
-""")
-    project.write("test_b.py", "import os\ndef test_clean(): assert 'LEAKED' not in os.environ\n"
-                               "def test_exits(): os._exit(0)\n")
+""",
+    )
+    project.write(
+        "test_b.py",
+        "import os\ndef test_clean(): assert 'LEAKED' not in os.environ\n"
+        "def test_exits(): os._exit(0)\n",
+    )
     project.write("test_c.py", "import pytest\npytest.importorskip('nowhere')\n")
     assert outcomes(project.run(*PYTEST, "-j1", code=1)) == {
-        "test_a.py::test_leaks": "passed", "test_a.py::test_is_plain": "passed",
-        "test_a.py::test_known": "expected failure", "test_b.py::test_clean": "failed",
-        "test_b.py::test_exits": "crashed", "test_c.py": "skipped", "pytest session": "failed"}
+        "test_a.py::test_leaks": "passed",
+        "test_a.py::test_is_plain": "passed",
+        "test_a.py::test_known": "expected failure",
+        "test_b.py::test_clean": "failed",
+        "test_b.py::test_exits": "crashed",
+        "test_c.py": "skipped",
+        "pytest session": "failed",
+    }
     assert len(project.run(*PYTEST, "-j1", "test_a.py", code=0)) == 3
     assert len(project.run(*PYTEST, "-j1", "-k", "leaks", "test_a.py", "--", "-n2", code=0)) == 1
 
@@ -92,8 +122,9 @@ def test_pyargs_may_name_a_module_outside_the_root_folder(project):  # noqa: F81
     project.write("config/pytest.ini", "[pytest]\n")
     project.write("package/__init__.py", "")
     project.write("package/test_a.py", PASSING + "def test_bad(): assert 0\n")
-    results = project.run(*PYTEST, "--", "-c", "config/pytest.ini", "--pyargs", "package.test_a",
-                          code=1)
+    results = project.run(
+        *PYTEST, "--", "-c", "config/pytest.ini", "--pyargs", "package.test_a", code=1
+    )
     assert sorted(outcomes(results).values()) == ["failed", "passed"]
 
 
@@ -103,12 +134,17 @@ def test_plain_pytest_on_a_worker_finds_the_configuration_in_a_parent_folder(rem
     remote.write("tests/deep/test_a.py", "def check_it(): pass\n")
     subprocess.run(["git", "init", "-q"], cwd=remote.folder, check=True)
     remote.folder /= "tests"
-    assert outcomes(remote.run(*PYTEST, code=1)) == {"tests/deep/test_a.py::check_it": "passed",
-                                                     "pytest session": "failed"}
+    assert outcomes(remote.run(*PYTEST, code=1)) == {
+        "tests/deep/test_a.py::check_it": "passed",
+        "pytest session": "failed",
+    }
 
 
 @pytest.mark.parametrize("slots", ["-j1", "-j2"])
 def test_tests_do_not_inherit_environment_variables_from_the_worker(remote, slots):  # noqa: F811
-    remote.write("test_a.py", "import os, pytest\n@pytest.mark.skipif('QUICK' in os.environ, "
-                              "reason='')\ndef test_it(): assert 0\n")
+    remote.write(
+        "test_a.py",
+        "import os, pytest\n@pytest.mark.skipif('QUICK' in os.environ, "
+        "reason='')\ndef test_it(): assert 0\n",
+    )
     assert outcomes(remote.run(*PYTEST, slots, code=1)) == {"test_a.py::test_it": "failed"}

@@ -3,6 +3,7 @@
 
 The plugins are in a separate virtualenv, because they would affect all other tests.
 """
+
 import html
 import json
 import re
@@ -16,9 +17,11 @@ from tool_fixtures import anywhere, node, project, remote  # noqa: F401  (fixtur
 
 pytestmark = pytest.mark.soak
 
-PACKAGES = ("pytest==9.2.0 pytest-xdist==3.9.0 Django==6.1.4 pytest-django==4.14.0 syrupy==7.0.4 "
-            "pytest-asyncio==1.5.0 pytest-timeout==2.4.0 pytest-randomly==5.1.0 pytest-html==4.2.0 "
-            "pytest-cov==7.1.0 pytest-rerunfailures==16.7 hypothesis==6.179.0")
+PACKAGES = (
+    "pytest==9.2.0 pytest-xdist==3.9.0 Django==6.1.4 pytest-django==4.14.0 syrupy==7.0.4 "
+    "pytest-asyncio==1.5.0 pytest-timeout==2.4.0 pytest-randomly==5.1.0 pytest-html==4.2.0 "
+    "pytest-cov==7.1.0 pytest-rerunfailures==16.7 hypothesis==6.179.0"
+)
 MODEL = """
 import pytest
 from django.db import models
@@ -28,14 +31,17 @@ class {0}(models.Model):
 def test_it(): {0}.objects.create()
 def test_without_access(): {0}.objects.create()
 """
-SNAPSHOTS = ("# serializer version: 1\n# name: test_same\n  1\n# ---\n"
-             "# name: test_other\n  2\n# ---\n")
+SNAPSHOTS = (
+    "# serializer version: 1\n# name: test_same\n  1\n# ---\n# name: test_other\n  2\n# ---\n"
+)
 FILES = {
     "pytest.ini": "[pytest]\nDJANGO_SETTINGS_MODULE = settings\npythonpath = .\n",
     "settings.py": "INSTALLED_APPS = ['app']\n"
-                   "DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3'}}\n",
-    "app/__init__.py": "", "app/models.py": "",
-    "test_a.py": MODEL.format("A"), "test_b.py": MODEL.format("B"),
+    "DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3'}}\n",
+    "app/__init__.py": "",
+    "app/models.py": "",
+    "test_a.py": MODEL.format("A"),
+    "test_b.py": MODEL.format("B"),
     "test_c.py": """
 import asyncio, random, time, pytest
 from hypothesis import given, settings, strategies
@@ -56,7 +62,7 @@ def test_seed(value): pass
 def test_property(value): assert value
 """,
     "test_d.py": "def test_same(snapshot): assert snapshot == 1\n"
-                 "def test_other(snapshot): assert snapshot == 3\n",
+    "def test_other(snapshot): assert snapshot == 3\n",
     "__snapshots__/test_d.ambr": SNAPSHOTS,
 }
 
@@ -65,8 +71,9 @@ def test_property(value): assert value
 def python(tmp_path_factory):
     folder = tmp_path_factory.mktemp("plugins")
     subprocess.run([sys.executable, "-m", "venv", folder], check=True)
-    subprocess.run([folder / "bin/pip", "install", "-q", "--no-compile", *PACKAGES.split()],
-                   check=True)
+    subprocess.run(
+        [folder / "bin/pip", "install", "-q", "--no-compile", *PACKAGES.split()], check=True
+    )
     return folder / "bin/python"
 
 
@@ -79,8 +86,14 @@ def take_page(folder):
 
 
 def judge(made, python, *words):
-    return subprocess.run([python, "-m", "pytest", "-n2", *words], cwd=made.folder, check=False,
-                          capture_output=True, text=True, env=made.environment)
+    return subprocess.run(
+        [python, "-m", "pytest", "-n2", *words],
+        cwd=made.folder,
+        check=False,
+        capture_output=True,
+        text=True,
+        env=made.environment,
+    )
 
 
 def test_verdicts_and_the_html_report_match_plain_pytest(anywhere, python):  # noqa: F811
@@ -95,14 +108,27 @@ def test_verdicts_and_the_html_report_match_plain_pytest(anywhere, python):  # n
     assert take_page(anywhere.folder) == page
 
 
-@pytest.mark.parametrize("test, words, said", [
-    ("def test_same(snapshot): assert snapshot == 1", [], "1 snapshot unused"),
-    ("import time\ndef test_it(): time.sleep(600)", ["--timeout=1", "--timeout-method=thread"], ""),
-    ("def test_it(): pass\ndef unused():\n    return",
-     ["--cov=.", "--cov-fail-under=100", "--snapshot-warn-unused"], "100% not reached")])
+@pytest.mark.parametrize(
+    "test, words, said",
+    [
+        ("def test_same(snapshot): assert snapshot == 1", [], "1 snapshot unused"),
+        (
+            "import time\ndef test_it(): time.sleep(600)",
+            ["--timeout=1", "--timeout-method=thread"],
+            "",
+        ),
+        (
+            "def test_it(): pass\ndef unused():\n    return",
+            ["--cov=.", "--cov-fail-under=100", "--snapshot-warn-unused"],
+            "100% not reached",
+        ),
+    ],
+)
 def test_a_plugin_can_fail_the_run(anywhere, python, test, words, said):  # noqa: F811
     anywhere.write("test_d.py", test)
     anywhere.write("__snapshots__/test_d.ambr", SNAPSHOTS)
-    for done in (judge(anywhere, python, *words),
-                 anywhere.call("pytest", "--python", python, "-n2", "--", *words)):
+    for done in (
+        judge(anywhere, python, *words),
+        anywhere.call("pytest", "--python", python, "-n2", "--", *words),
+    ):
         assert done.returncode == 1 and said in done.stdout, done.stdout

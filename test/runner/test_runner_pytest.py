@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """quorate test pytest: verdicts, fixtures that stay alive, and processes that die."""
+
 import signal
 import subprocess
 import sys
@@ -21,7 +22,9 @@ def project(tmp_path):
 
 
 def test_each_pytest_outcome_maps_to_a_verdict(project):
-    project.write("test_all.py", """
+    project.write(
+        "test_all.py",
+        """
 import pytest
 def test_passes(): pass
 def test_fails():
@@ -46,7 +49,8 @@ def test_has_a_broken_teardown(ends_badly): pass
 def test_has_parameters(value): pass
 class TestClass:
     def test_method(self): pass
-""")
+""",
+    )
     project.write("test_module_skipped.py", "import pytest\npytest.importorskip('nowhere')\n")
     project.write("test_not_importable.py", "import nowhere\n")
     project.write("pkg/__init__.py", "")
@@ -66,7 +70,8 @@ class TestClass:
         "test_all.py::TestClass::test_method": "passed",
         "test_module_skipped.py": "skipped",
         "test_not_importable.py": "failed",
-        "pkg/test_in_package.py::test_one": "passed"}
+        "pkg/test_in_package.py::test_one": "passed",
+    }
     failed = results["test_all.py::test_fails"]
     assert failed["place"] == "test_all.py:6"
     assert "assert 1 == 2" in failed["message"]
@@ -83,23 +88,35 @@ def test_after(): pass
 """
 
 
-@pytest.mark.parametrize("code, outcome, limit", [
-    ("os._exit(0)", "crashed", "60s"),
-    pytest.param("os.kill(os.getpid(), signal.SIGSEGV)", "crashed", "60s", marks=pytest.mark.soak),
-    ("time.sleep(60)", "timed out", "3s")])
+@pytest.mark.parametrize(
+    "code, outcome, limit",
+    [
+        ("os._exit(0)", "crashed", "60s"),
+        pytest.param(
+            "os.kill(os.getpid(), signal.SIGSEGV)", "crashed", "60s", marks=pytest.mark.soak
+        ),
+        ("time.sleep(60)", "timed out", "3s"),
+    ],
+)
 def test_a_crash_or_hang_fails_only_the_test_that_caused_it(project, code, outcome, limit):
     project.write("test_crash.py", CRASH.format(code))
     results = project.run("pytest", *PYTHON, "--timeout", limit, code=1)
-    assert outcomes(results) == {"test_crash.py::test_before": "passed",
-                                 "test_crash.py::test_culprit": outcome,
-                                 "test_crash.py::test_after": "passed"}
+    assert outcomes(results) == {
+        "test_crash.py::test_before": "passed",
+        "test_crash.py::test_culprit": outcome,
+        "test_crash.py::test_after": "passed",
+    }
     if outcome == "timed out":  # pytest has shown where it hung
         assert "test_crash.py" in results["test_crash.py::test_culprit"]["output"]
 
 
 def test_a_killed_test_runs_once_more(project):
-    project.write("test_kill.py", CRASH.format(
-        "if not os.path.exists('x'): open('x', 'w'); os.kill(os.getpid(), signal.SIGKILL)"))
+    project.write(
+        "test_kill.py",
+        CRASH.format(
+            "if not os.path.exists('x'): open('x', 'w'); os.kill(os.getpid(), signal.SIGKILL)"
+        ),
+    )
     results = project.run("pytest", *PYTHON, code=0)
     assert set(outcomes(results).values()) == {"passed"}
 
@@ -108,9 +125,14 @@ def test_a_killed_test_runs_once_more(project):
 def test_a_run_stopped_during_collection_is_not_reported_as_an_empty_suite(project, flags, code):
     project.write("conftest.py", "import time\nopen('begun', 'w').close()\ntime.sleep(600)\n")
     project.write("test_it.py", "def test_it(): pass\n")
-    running = subprocess.Popen([BINARY, "test", "pytest", *PYTHON, *flags], cwd=project.folder,
-                               env=project.environment, stdout=subprocess.PIPE,
-                               stderr=subprocess.STDOUT, text=True)
+    running = subprocess.Popen(
+        [BINARY, "test", "pytest", *PYTHON, *flags],
+        cwd=project.folder,
+        env=project.environment,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
     if not flags:
         wait_until(lambda: (project.folder / "begun").exists(), 120)
         running.send_signal(signal.SIGINT)
@@ -130,7 +152,9 @@ def test_a_file_that_crashes_on_import_is_reported_as_crashed(project):
 
 
 def test_fixtures_stay_alive_between_files(project):
-    project.write("conftest.py", """
+    project.write(
+        "conftest.py",
+        """
 import os, pytest
 def note(text):
     with open("log", "a") as log: log.write(text + "\\n")
@@ -141,10 +165,13 @@ def session(worker):
 def worker(): return os.environ["PYTEST_XDIST_WORKER"]
 @pytest.fixture(scope="module")
 def module(): note("module begins"); yield; note("module ends")
-""")
+""",
+    )
     for name in "abc":
-        project.write(f"test_{name}.py", "def test_1(session, module): pass\n"
-                                         "def test_2(session, module): pass\n")
+        project.write(
+            f"test_{name}.py",
+            "def test_1(session, module): pass\ndef test_2(session, module): pass\n",
+        )
     project.write("test_bb.py", "import pytest\npytest.skip('x', allow_module_level=True)\n")
     results = project.run("pytest", *PYTHON, "-n1", code=0)
     assert len(results) == 7
@@ -153,13 +180,18 @@ def module(): note("module begins"); yield; note("module ends")
 
 
 def test_pytest_arguments_select_the_tests(project):
-    project.write("test_a.py", "import pytest\ndef test_x(): pass\ndef test_y(): pass\n"
-                               "@pytest.mark.slow\ndef test_z(): pass\n")
+    project.write(
+        "test_a.py",
+        "import pytest\ndef test_x(): pass\ndef test_y(): pass\n"
+        "@pytest.mark.slow\ndef test_z(): pass\n",
+    )
     project.write("test_b.py", "def test_x(): pass\n")
-    rows = [(["-k", "test_x"], {"test_a.py::test_x", "test_b.py::test_x"}),
-            (["-m", "slow"], {"test_a.py::test_z"}),
-            (["test_b.py", "test_a.py::test_y"], {"test_b.py::test_x", "test_a.py::test_y"}),
-            (["--lazy", "-k", "not test_x"], {"test_a.py::test_y", "test_a.py::test_z"})]
+    rows = [
+        (["-k", "test_x"], {"test_a.py::test_x", "test_b.py::test_x"}),
+        (["-m", "slow"], {"test_a.py::test_z"}),
+        (["test_b.py", "test_a.py::test_y"], {"test_b.py::test_x", "test_a.py::test_y"}),
+        (["--lazy", "-k", "not test_x"], {"test_a.py::test_y", "test_a.py::test_z"}),
+    ]
     for words, expected in rows:
         assert set(project.run("pytest", *PYTHON, *words, code=0)) == expected, words
     wrong = project.call("pytest", *PYTHON, "--no-such-option")
@@ -168,17 +200,23 @@ def test_pytest_arguments_select_the_tests(project):
 
 
 def test_failed_tests_can_be_rerun_and_retries_detect_flaky_tests(project):
-    project.write("test_a.py", """
+    project.write(
+        "test_a.py",
+        """
 import os
 def test_good(): pass
 def test_bad(): assert os.path.exists("repaired")
 def test_flaky():
     if not os.path.exists("x"):
         open("x", "w"); assert 0
-""")
+""",
+    )
     results = project.run("pytest", *PYTHON, "--retries", "1", code=1)
-    assert outcomes(results) == {"test_a.py::test_good": "passed", "test_a.py::test_bad": "failed",
-                                 "test_a.py::test_flaky": "flaky"}
+    assert outcomes(results) == {
+        "test_a.py::test_good": "passed",
+        "test_a.py::test_bad": "failed",
+        "test_a.py::test_flaky": "flaky",
+    }
     assert results["test_a.py::test_bad"]["attempts"] == 2
     assert "test_a.py::test_flaky" in project.call("flaky").stdout
     project.write("repaired", "")
@@ -202,13 +240,16 @@ def test_splitting_a_slow_file_across_processes_also_runs_newly_added_tests(proj
     project.write("test_slow.py", slow)
     assert len(project.run("pytest", *PYTHON, "-n2", code=0)) == 6
     # No test ends until two processes have started one, however slowly the second starts.
-    project.write("conftest.py", """
+    project.write(
+        "conftest.py",
+        """
 import glob, os, time
 def pytest_runtest_setup():
     open(f"begun-{os.getpid()}", "w").close()
     end = time.monotonic() + 30
     while len(glob.glob("begun-*")) < 2 and time.monotonic() < end: time.sleep(0.02)
-""")
+""",
+    )
     project.write("test_slow.py", slow + "def test_new(): pass\n")
     results = project.run("pytest", *PYTHON, "-n2", "--divide", code=0)
     assert len(results) == 7
@@ -216,13 +257,16 @@ def pytest_runtest_setup():
 
 
 def test_a_report_has_the_beginning_and_the_end_of_a_long_output(project):
-    project.write("test_loud.py", """
+    project.write(
+        "test_loud.py",
+        """
 def test_loud():
     print("begin")
     for _ in range(20_000): print("x" * 99)
     print("end")
     assert 0
-""")
+""",
+    )
     output = project.run("pytest", *PYTHON, code=1)["test_loud.py::test_loud"]["output"]
     assert "begin\nxxx" in output and "xxx\nend\n" in output and "assert 0" in output
     assert "characters left out" in output and len(output) < 100_000
@@ -230,12 +274,18 @@ def test_loud():
 
 def test_an_interrupted_run_can_be_resumed(project):
     for name in "abcd":
-        project.write(f"test_{name}.py", f"def test_1(): assert {name != 'b'}\n"
-                                         "def test_2(): pass\n")
+        project.write(
+            f"test_{name}.py", f"def test_1(): assert {name != 'b'}\ndef test_2(): pass\n"
+        )
     first = project.run("pytest", *PYTHON, "-n1", "-x", code=1)
     assert outcomes(first) == {
-        "test_a.py::test_1": "passed", "test_a.py::test_2": "passed", "test_b.py::test_1": "failed",
-        "test_b.py::test_2": "not run", "test_c.py": "not run", "test_d.py": "not run"}
+        "test_a.py::test_1": "passed",
+        "test_a.py::test_2": "passed",
+        "test_b.py::test_1": "failed",
+        "test_b.py::test_2": "not run",
+        "test_c.py": "not run",
+        "test_d.py": "not run",
+    }
     rest = project.call("rerun", "--junit", "all.xml")
     assert 'tests="8" failures="1"' in (project.folder / "all.xml").read_text()
     assert "5 passed" in rest.stdout
@@ -247,7 +297,9 @@ def test_an_interrupted_run_can_be_resumed(project):
 
 @pytest.mark.parametrize("place", ["test", pytest.param("session", marks=pytest.mark.soak)])
 def test_a_rerun_reports_a_failure_from_the_pytest_sessionfinish_hook(project, place):
-    project.write("conftest.py", """
+    project.write(
+        "conftest.py",
+        """
 import os, pathlib, signal, time
 def stop(place):
     if os.path.exists(place):
@@ -262,7 +314,8 @@ def pytest_sessionfinish(session):
     if not hasattr(session.config, "workerinput") and "test_a.py::test_a" in passed:
         stop("session")
         session.exitstatus = 1
-""")
+""",
+    )
     project.write("test_a.py", "def test_a(): pass\ndef test_b(): pass\n")
     project.write(place, "")
     project.run("pytest", "-j1", code=130)

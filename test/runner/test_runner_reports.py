@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reports of `quorate test` for other programs, and its exit codes."""
+
 import os
 import re
 import xml.etree.ElementTree
@@ -21,17 +22,35 @@ TESTS = r"""{"name": "suite.passes", "command": "true"}
 # attributes, optional attributes, children in order, and whether it may have text.
 ATTEMPT = ({"type"}, {"message"}, ["stackTrace", "system-out", "system-err"], False)
 ELEMENTS = {
-    "testsuite": ({"name", "tests", "failures", "errors", "skipped"}, {"time", "group"},
-                  ["properties", "testcase"], False),
+    "testsuite": (
+        {"name", "tests", "failures", "errors", "skipped"},
+        {"time", "group"},
+        ["properties", "testcase"],
+        False,
+    ),
     "properties": (set(), set(), ["property"], False),
     "property": ({"name", "value"}, set(), [], False),
-    "testcase": ({"name", "time"}, {"classname", "group"},
-                 ["failure", "rerunFailure", "flakyFailure", "skipped", "error", "rerunError",
-                  "flakyError", "system-out", "system-err"], False),
+    "testcase": (
+        {"name", "time"},
+        {"classname", "group"},
+        [
+            "failure",
+            "rerunFailure",
+            "flakyFailure",
+            "skipped",
+            "error",
+            "rerunError",
+            "flakyError",
+            "system-out",
+            "system-err",
+        ],
+        False,
+    ),
     "failure": ({"type"}, {"message"}, [], True),
     "error": ({"type"}, {"message"}, [], True),
     "skipped": (set(), {"message"}, [], True),
-    "rerunFailure": ATTEMPT, "flakyFailure": ATTEMPT,
+    "rerunFailure": ATTEMPT,
+    "flakyFailure": ATTEMPT,
     "stackTrace": (set(), set(), [], True),
     "system-out": (set(), set(), [], True),
 }
@@ -66,21 +85,34 @@ def test_jenkins_and_surefire_accept_the_junit_report(project):
     suite = xml.etree.ElementTree.parse(project.folder / "a.xml").getroot()
     assert not problems_of(suite)
     assert {name: suite.get(name) for name in ("tests", "failures", "errors", "skipped")} == {
-        "tests": "7", "failures": "3", "errors": "0", "skipped": "1"}
+        "tests": "7",
+        "failures": "3",
+        "errors": "0",
+        "skipped": "1",
+    }
     cases = {case.get("name"): [child.tag for child in case] for case in suite.iter("testcase")}
-    assert cases == {"passes": [], "fails": ["failure", "rerunFailure"], "flaky": ["flakyFailure"],
-                     "skips": ["skipped"], "crashes": ["failure", "rerunFailure"],
-                     "hangs": ["failure", "rerunFailure"], '<&">': []}
+    assert cases == {
+        "passes": [],
+        "fails": ["failure", "rerunFailure"],
+        "flaky": ["flakyFailure"],
+        "skips": ["skipped"],
+        "crashes": ["failure", "rerunFailure"],
+        "hangs": ["failure", "rerunFailure"],
+        '<&">': [],
+    }
 
 
-@pytest.mark.parametrize("code, tests, flags, said", [
-    (0, "true\nexit 77\n", [], "1 passed, 1 skipped"),
-    (1, "true\nfalse\n", [], "1 failed, 1 passed"),
-    (2, "# none\n", [], "found no tests"),
-    (2, "true\n", ["--slots", "many"], "--slots must be"),
-    (3, "true\n", ["--junit", "no/such/folder/a.xml"], "cannot write no/such/folder/a.xml"),
-    (4, "true\nsleep 30\n", ["--deadline", "1s"], "The run has reached its time limit"),
-])
+@pytest.mark.parametrize(
+    "code, tests, flags, said",
+    [
+        (0, "true\nexit 77\n", [], "1 passed, 1 skipped"),
+        (1, "true\nfalse\n", [], "1 failed, 1 passed"),
+        (2, "# none\n", [], "found no tests"),
+        (2, "true\n", ["--slots", "many"], "--slots must be"),
+        (3, "true\n", ["--junit", "no/such/folder/a.xml"], "cannot write no/such/folder/a.xml"),
+        (4, "true\nsleep 30\n", ["--deadline", "1s"], "The run has reached its time limit"),
+    ],
+)
 def test_each_outcome_of_a_run_has_its_exit_code(project, code, tests, flags, said):
     project.write("tests", tests)
     done = project.call("commands", "tests", "-j1", *flags)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """`quorate test pytest` must fail whenever pytest fails: sessions, plugins and whole files."""
+
 import os
 import subprocess
 import sys
@@ -80,14 +81,17 @@ def server():
 def test_a_session_runs_again_if_its_process_is_lost(project):
     project.write("conftest.py", LEAKING + COUNTING)
     for fixture, code, said in (("", 0, "weight 6 of 3"), ("server", 1, "has leaked")):
-        project.write("test_a.py", f"""
+        project.write(
+            "test_a.py",
+            f"""
 import os
 def test_before({fixture}): pass
 def test_killed_once():
     if not os.path.exists("killed{code}"):
         open("killed{code}", "w"); os.kill(os.getpid(), 9)
 def test_after(): pass
-""")
+""",
+        )
         done = project.call(*PYTEST)
         assert done.returncode == code and said in done.stdout, done.stdout
         assert "Repeating 1 test:" in done.stdout
@@ -95,7 +99,9 @@ def test_after(): pass
 
 def test_a_session_runs_again_if_its_worker_is_lost(remote, tmp_path):
     """The test passes, and then its worker dies during the teardown of the session."""
-    remote.write("conftest.py", f"""
+    remote.write(
+        "conftest.py",
+        f"""
 import os, pytest
 @pytest.fixture(scope="session")
 def server():
@@ -103,7 +109,8 @@ def server():
     if not os.path.exists("{tmp_path}/killed"):
         open("{tmp_path}/killed", "w"); os.kill(os.getppid(), 9); os.kill(os.getpid(), 9)
     raise RuntimeError("has leaked")
-""")
+""",
+    )
     remote.write("test_a.py", "def test_it(server): pass\n")
     results = remote.run(*PYTEST, code=1)
     assert outcomes(results) == {"test_a.py::test_it": "passed", "fixtures of session 1": "failed"}
@@ -112,14 +119,17 @@ def server():
 
 
 def test_a_sessionfinish_hook_in_a_worker_process_can_fail_the_run(anywhere):
-    anywhere.write("conftest.py", """
+    anywhere.write(
+        "conftest.py",
+        """
 leaks = []
 def pytest_runtest_call(item): leaks.append(item.name)
 def pytest_sessionfinish(session):
     if leaks:
         print("has leaked:", *leaks)
         session.exitstatus = 1
-""")
+""",
+    )
     anywhere.write("test_a.py", "def test_it(): pass\n")
     done = anywhere.call(*PYTEST)
     assert done.returncode == 1 and "has leaked: test_it" in done.stdout, done.stdout
@@ -139,8 +149,11 @@ def test_each_process_imports_all_files_and_grouped_tests_share_a_process(anywhe
     group = "import pytest, sys\npytestmark = pytest.mark.xdist_group('one')\n"
     anywhere.write("test_b.py", group + "def test_it(): sys.filled = True\n")
     anywhere.write("test_c.py", group + "def test_it(): assert sys.filled\n")
-    anywhere.write("test_d.py", WITH_PROCESS_ID + "def test_it(process):\n"
-                                "    assert {'test_a', 'test_e'} < set(os.sys.modules)\n")
+    anywhere.write(
+        "test_d.py",
+        WITH_PROCESS_ID + "def test_it(process):\n"
+        "    assert {'test_a', 'test_e'} < set(os.sys.modules)\n",
+    )
     anywhere.write("test_e.py", "")
     for _ in range(2):  # the second run uses the recorded durations
         assert list(outcomes(anywhere.run(*PYTEST, "-n2", code=0)).values()) == ["passed"] * 5
@@ -153,8 +166,13 @@ def test_a_remote_run_includes_submodules_parent_configuration_and_session_hooks
     remote.write("vendor/data", "")
     remote.write("tests/test_a.py", "def check_it(): open('../vendor/data')\n")
     remote.write("tests/test_b.py", WITH_PROCESS_ID + "def check_it(process): pass\n")
-    for words in ("init -q", "-C vendor init -q", "-C vendor add data",
-                  "-C vendor -c user.name=a -c user.email=a@b commit -q -m a", "add vendor"):
+    for words in (
+        "init -q",
+        "-C vendor init -q",
+        "-C vendor add data",
+        "-C vendor -c user.name=a -c user.email=a@b commit -q -m a",
+        "add vendor",
+    ):
         subprocess.run(["git", *words.split()], cwd=remote.folder, check=True, capture_output=True)
     remote.folder /= "tests"
     done = remote.call(*PYTEST)
@@ -164,8 +182,7 @@ def test_a_remote_run_includes_submodules_parent_configuration_and_session_hooks
 
 
 def test_shards_agree_if_a_plugin_shuffles_the_files(project):
-    project.write("conftest.py", "def pytest_collection_modifyitems(items):\n"
-                                 "    items.reverse()\n")
+    project.write("conftest.py", "def pytest_collection_modifyitems(items):\n    items.reverse()\n")
     for name in "ab":
         project.write(f"test_{name}.py", "def test_it(): pass\n")
     assert list(project.run(*PYTEST, "--shard", "1/2", code=0)) == ["test_a.py::test_it"]
@@ -175,14 +192,17 @@ def test_shards_agree_if_a_plugin_shuffles_the_files(project):
 def test_a_worker_with_a_broken_pytest_is_excluded_from_the_run(remote, tmp_path, file):
     """The first worker that gets the file is the broken one."""
     remote.write("test_a.py", "def test_it(): pass\n")
-    remote.write(file, f"""
+    remote.write(
+        file,
+        f"""
 import os
 def test_it(): pass
 if "QUORATE_WORKER" in os.environ and not os.path.exists("{tmp_path}/broken"):
     open("{tmp_path}/broken", "w").write(os.environ["QUORATE_WORKER"])
     raise OSError("no" + " disk")
-""")
-    result, = remote.run(*PYTEST, code=0).values()
+""",
+    )
+    (result,) = remote.run(*PYTEST, code=0).values()
     broken = (tmp_path / "broken").read_text()
     assert f"Excluding worker {broken}: " in remote.last.stdout
     assert "OSError: no disk" in remote.last.stdout
@@ -207,13 +227,16 @@ def test_a_worker_that_lacks_a_pytest_plugin_is_excluded_from_the_run(remote):
 @pytest.mark.soak
 def test_a_cluster_sets_up_the_fixtures_of_a_module_once(remote, tmp_path):
     for name in "abc":
-        remote.write(f"test_{name}.py", f"""
+        remote.write(
+            f"test_{name}.py",
+            f"""
 import pytest
 @pytest.fixture(scope="module")
 def module(): open("{tmp_path}/setups", "a").write(".")
 @pytest.mark.parametrize("number", range(12))
 def test_it(module, number): pass
-""")
+""",
+        )
     for runs in (1, 2):
         remote.run(*PYTEST, code=0)
         assert len((tmp_path / "setups").read_text()) == 3 * runs
@@ -221,14 +244,16 @@ def test_it(module, number): pass
 
 # ---- plugins that only the soak installs --------------------------------------------------------
 
+
 @pytest.mark.soak
 def test_coverage_is_merged_across_processes_and_checked_against_the_threshold(anywhere):
     anywhere.write("m.py", "".join(f"def {name}():\n    return 1\n" for name in "abcd"))
     for name in "abc":
         anywhere.write(f"test_{name}.py", f"import m\ndef test_it(): m.{name}()\n")
     for threshold, code in ((87, 0), (100, 1)):
-        done = anywhere.call(*PYTEST, "-n2", "--cov=m", f"--cov-fail-under={threshold}",
-                             "--cov-report=xml")
+        done = anywhere.call(
+            *PYTEST, "-n2", "--cov=m", f"--cov-fail-under={threshold}", "--cov-report=xml"
+        )
         assert done.returncode == code and "Total coverage: 87.50%" in done.stdout, done.stdout
         assert 'lines-covered="7"' in (anywhere.folder / "coverage.xml").read_text()
 
@@ -237,4 +262,5 @@ def test_coverage_is_merged_across_processes_and_checked_against_the_threshold(a
 def test_the_rerunfailures_plugin_retries_a_failed_test(anywhere):
     anywhere.write("test_a.py", "tries = []\ndef test_it(): tries.append(1); assert tries[1:]\n")
     assert outcomes(anywhere.run(*PYTEST, "--reruns", "1", code=0)) == {
-        "test_a.py::test_it": "passed"}
+        "test_a.py::test_it": "passed"
+    }

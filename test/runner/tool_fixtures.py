@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """An empty project for any test tool, which runs locally or on workers."""
+
 import os
 
 import pytest

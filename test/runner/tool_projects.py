@@ -7,7 +7,8 @@ The folder `recorded` has the output of their tools, with the project's path rep
 GO_TEST = 'package p\nimport ("os"; "testing"; "time")\nvar _, _ = os.Exit, time.Sleep\n'
 GO = {
     "go.mod": "module m\ngo 1.21\n",
-    "a/a_test.go": GO_TEST + """
+    "a/a_test.go": GO_TEST
+    + """
 func TestSlow(t *testing.T) { time.Sleep(200 * time.Millisecond) }
 func TestSkipped(t *testing.T) { t.Skip("not today") }
 func TestTable(t *testing.T) {
@@ -16,25 +17,34 @@ func TestTable(t *testing.T) {
 }
 """,
     "broken/b_test.go": GO_TEST + "func TestIt(t *testing.T) { missing() }\n",
-    "main/m_test.go": GO_TEST + """
+    "main/m_test.go": GO_TEST
+    + """
 func TestIt(t *testing.T) {}
 func TestMain(m *testing.M) { m.Run(); println("has leaked"); os.Exit(3) }
 """,
-    "panics/p_test.go": GO_TEST + """
+    "panics/p_test.go": GO_TEST
+    + """
 func TestIt(t *testing.T) { go func() { panic("elsewhere") }(); time.Sleep(time.Minute) }
 """,
     "untested/u.go": "package u\n",
     "untested_broken/u.go": "package u\nvar x int = nil\n",
 }
 GO_VERDICTS = {
-    "m/a::TestSlow": "passed", "m/a::TestSkipped": "skipped", "m/a::TestTable": "failed",
-    "m/a::TestTable/good_one": "passed", "m/a::TestTable/bad": "failed", "m/broken": "failed",
-    "m/main::TestIt": "passed", "m/main": "failed", "m/panics::TestIt": "crashed",
-    "m/untested_broken": "failed"}
+    "m/a::TestSlow": "passed",
+    "m/a::TestSkipped": "skipped",
+    "m/a::TestTable": "failed",
+    "m/a::TestTable/good_one": "passed",
+    "m/a::TestTable/bad": "failed",
+    "m/broken": "failed",
+    "m/main::TestIt": "passed",
+    "m/main": "failed",
+    "m/panics::TestIt": "crashed",
+    "m/untested_broken": "failed",
+}
 
 CARGO = {
     "Cargo.toml": '[package]\nname = "p"\nversion = "0.1.0"\nedition = "2021"\n'
-                  '[[test]]\nname = "own"\nharness = false\n',
+    '[[test]]\nname = "own"\nharness = false\n',
     "src/lib.rs": """/// ```
 /// assert_eq!(p::one(), 1);
 /// ```
@@ -51,10 +61,15 @@ pub fn one() -> u8 { 1 }
     "tests/own.rs": "fn main() {}\n",
 }
 CARGO_VERDICTS = {
-    "src/lib.rs::slow": "passed", "src/lib.rs::bad": "failed", "src/lib.rs::ignored": "skipped",
-    "src/lib.rs::panics": "passed", "tests/aborts.rs": "crashed", "tests/own.rs": "passed",
+    "src/lib.rs::slow": "passed",
+    "src/lib.rs::bad": "failed",
+    "src/lib.rs::ignored": "skipped",
+    "src/lib.rs::panics": "passed",
+    "tests/aborts.rs": "crashed",
+    "tests/own.rs": "passed",
     "Doc-tests p::src/lib.rs - one (line 1)": "passed",
-    "Doc-tests p::src/lib.rs - one (line 4)": "failed"}
+    "Doc-tests p::src/lib.rs - one (line 4)": "failed",
+}
 
 JAVASCRIPT = {
     "a.test.js": """
@@ -72,11 +87,21 @@ test('half \\ud800', () => {});
     "hook.test.js": "test('it', () => {});\nafterAll(() => { throw new Error('has leaked'); });\n",
 }
 JAVASCRIPT_VERDICTS = {
-    "a.test.js::sums > slow": "passed", "a.test.js::sums > bad": "failed",
-    "a.test.js::sums > skipped": "skipped", "a.test.js::sums > later": "skipped",
-    "a.test.js::twice": "passed", "a.test.js::twice #2": "passed",
-    "a.test.js::half \ufffd": "passed", "broken.test.js": "failed", "hook.test.js::it": "passed",
-    "hook.test.js": "failed"}
+    "a.test.js::sums > slow": "passed",
+    "a.test.js::sums > bad": "failed",
+    "a.test.js::sums > skipped": "skipped",
+    "a.test.js::sums > later": "skipped",
+    "a.test.js::twice": "passed",
+    "a.test.js::twice #2": "passed",
+    "a.test.js::half \ufffd": "passed",
+    "broken.test.js": "failed",
+    "hook.test.js::it": "passed",
+    "hook.test.js": "failed",
+}
 
-PROJECTS = {"go": (GO, GO_VERDICTS), "cargo": (CARGO, CARGO_VERDICTS),
-            "jest": (JAVASCRIPT, JAVASCRIPT_VERDICTS), "vitest": (JAVASCRIPT, JAVASCRIPT_VERDICTS)}
+PROJECTS = {
+    "go": (GO, GO_VERDICTS),
+    "cargo": (CARGO, CARGO_VERDICTS),
+    "jest": (JAVASCRIPT, JAVASCRIPT_VERDICTS),
+    "vitest": (JAVASCRIPT, JAVASCRIPT_VERDICTS),
+}

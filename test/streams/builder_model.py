@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The steps of quorate.streams in plain Python, over a list of rows, with on_error="skip"."""
+
 import collections
 import contextlib
 import datetime
@@ -46,10 +47,14 @@ class Stream:
         return Stream(self.events + other.events)
 
     def join(self, other, on, within):
-        return Stream((millis, left | {f"{one}_right": right[one] for one in right if one != on})
-                      for millis, left in self.events for other_millis, right in other.events
-                      if left[on] is not None and left[on] == right[on]
-                      and abs(millis - other_millis) <= 1000 * within)
+        return Stream(
+            (millis, left | {f"{one}_right": right[one] for one in right if one != on})
+            for millis, left in self.events
+            for other_millis, right in other.events
+            if left[on] is not None
+            and left[on] == right[on]
+            and abs(millis - other_millis) <= 1000 * within
+        )
 
     def key_by(self, *keys, kind=str):
         if callable(keys[0]):
@@ -61,10 +66,12 @@ class Stream:
 
     def counts(self):
         """Returns how often each row occurs, with its values as a JSON sink writes them."""
+
         def written(value):
             if not isinstance(value, datetime.datetime):
                 return value
             return value.isoformat(" ", "microseconds").rstrip("0").rstrip(".")
+
         return collections.Counter(tuple(map(written, row.values())) for _, row in self.events)
 
 
@@ -72,8 +79,11 @@ def bounds_of(window, times):
     """Returns the start and the end of each window that contains one of the sorted times."""
     slide, size = 1000 * window.lengths[0], 1000 * window.lengths[-1]
     if window.function != "session":
-        return {(begin, begin + size) for millis in times
-                for begin in range(millis - millis % slide, millis - size, -slide)}
+        return {
+            (begin, begin + size)
+            for millis in times
+            for begin in range(millis - millis % slide, millis - size, -slide)
+        }
     sessions = []
     for millis in times:
         begin = sessions.pop()[0] if sessions and millis <= sessions[-1][1] else millis
@@ -97,18 +107,24 @@ class KeyedStream:
         self.groups = list(groups)
 
     def window(self, window):
-        return KeyedStream((key | {"window_start": time_of(begin), "window_end": time_of(end)},
-                            [event for event in events if begin <= event[0] < end])
-                           for key, events in self.groups
-                           for begin, end in bounds_of(window, [millis for millis, _ in events]))
+        return KeyedStream(
+            (
+                key | {"window_start": time_of(begin), "window_end": time_of(end)},
+                [event for event in events if begin <= event[0] < end],
+            )
+            for key, events in self.groups
+            for begin, end in bounds_of(window, [millis for millis, _ in events])
+        )
 
     def aggregate(self, **aggregates):
         return self.map_groups(
-            lambda rows: {name: value_of(one, rows) for name, one in aggregates.items()})
+            lambda rows: {name: value_of(one, rows) for name, one in aggregates.items()}
+        )
 
     def reduce(self, function):
         return self.map_groups(lambda rows: functools.reduce(function, rows))
 
     def map_groups(self, function):
-        return Stream((None, key | function([row for _, row in events]))
-                      for key, events in self.groups)
+        return Stream(
+            (None, key | function([row for _, row in events])) for key, events in self.groups
+        )

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A fake of the REST APIs of Flink's SQL gateway and job manager, both on one port."""
+
 import http.server
 import json
 import re
@@ -68,8 +69,10 @@ class Gateway:
         self.is_away = False
 
     def end(self, state="FINISHED", only=None):
-        self.jobs = [(job, name, state if old == "RUNNING" and only in (None, job) else old)
-                     for job, name, old in self.jobs]
+        self.jobs = [
+            (job, name, state if old == "RUNNING" and only in (None, job) else old)
+            for job, name, old in self.jobs
+        ]
 
     def run(self, statement):
         if self.refuses and self.refuses in statement:
@@ -79,14 +82,21 @@ class Gateway:
             if self.is_planning:
                 return "RUNNING"
             if self.has_rival:  # Flink refuses a second job with the same id
-                self.jobs.append((self.settings["$internal.pipeline.job-id"],
-                                  self.settings["pipeline.name"], "RUNNING"))
+                self.jobs.append(
+                    (
+                        self.settings["$internal.pipeline.job-id"],
+                        self.settings["pipeline.name"],
+                        "RUNNING",
+                    )
+                )
                 return None
             job = f"{len(self.jobs) + 1:032x}"
             self.jobs.append((job, self.settings["pipeline.name"], "RUNNING"))
             return {"resultType": "PAYLOAD", "jobID": job, "results": {"columns": [], "data": []}}
-        return {"resultType": "PAYLOAD", "results": {"columns": [], "data": [
-            {"kind": "INSERT", "fields": ["OK"]}]}}
+        return {
+            "resultType": "PAYLOAD",
+            "results": {"columns": [], "data": [{"kind": "INSERT", "fields": ["OK"]}]},
+        }
 
     def answer_for_job(self, job, action):
         if action == "?mode=cancel":
@@ -94,18 +104,27 @@ class Gateway:
         elif action == "/stop" and self.finishes_before_stop:
             self.end("FINISHED", job)
         elif action == "/stop" and (job, "RUNNING") in [one[::2] for one in self.jobs]:
-            self.latest[job] = {"savepoint": {"id": 99, "checkpoint_type": "SYNC_SAVEPOINT",
-                                              "external_path": f"savepoint-{int(job, 16)}"}}
+            self.latest[job] = {
+                "savepoint": {
+                    "id": 99,
+                    "checkpoint_type": "SYNC_SAVEPOINT",
+                    "external_path": f"savepoint-{int(job, 16)}",
+                }
+            }
             self.end("FINISHED", job)
-        errors = [{"stacktrace": self.error, "timestamp": at} for at in self.failed_at
-                  if self.error]
-        return {"": {"vertices": [{"name": "Source: a", "metrics": {"read-records": self.rows}}]},
-                "/checkpoints": {"latest": self.latest.get(job)},
-                f"/savepoints/{job}": {"status": {"id": "COMPLETED"},
-                                       "operation": {"location": "savepoint"}},
-                "/exceptions": {"exceptionHistory": {"entries": errors}},
-                "/exceptions?maxExceptions=1": {"exceptionHistory": {"entries": errors[:1]}}
-                }.get(action, {})
+        errors = [
+            {"stacktrace": self.error, "timestamp": at} for at in self.failed_at if self.error
+        ]
+        return {
+            "": {"vertices": [{"name": "Source: a", "metrics": {"read-records": self.rows}}]},
+            "/checkpoints": {"latest": self.latest.get(job)},
+            f"/savepoints/{job}": {
+                "status": {"id": "COMPLETED"},
+                "operation": {"location": "savepoint"},
+            },
+            "/exceptions": {"exceptionHistory": {"entries": errors}},
+            "/exceptions?maxExceptions=1": {"exceptionHistory": {"entries": errors[:1]}},
+        }.get(action, {})
 
     def answer(self, method, path, body):
         session = f"/v1/sessions/session-{self.session}"
@@ -120,8 +139,12 @@ class Gateway:
         if match := re.fullmatch("/jobs/([0-9a-f]+)(.*)", path):
             return 200, self.answer_for_job(*match.groups())
         if (method, path) == ("GET", session):
-            return 200, {"properties": {"rest.port": str(self.server.server_address[1]),
-                                        "execution.checkpointing.dir": "file:///state"}}
+            return 200, {
+                "properties": {
+                    "rest.port": str(self.server.server_address[1]),
+                    "execution.checkpointing.dir": "file:///state",
+                }
+            }
         if (method, path) == ("POST", "/v1/sessions"):
             with self.session_lock:
                 self.settings = body["properties"] or self.settings
@@ -140,9 +163,20 @@ class Gateway:
                 return 200, {"status": result}
             if match[2] == "status":
                 return 200, {"status": "FINISHED" if result else "ERROR"}
-            return (200, result) if result else (500, {"errors": [
-                "Internal server error.", "<Exception on server side:\norg.apache.Some: x\n"
-                "\tat a.b(C.java:1)\nCaused by: org.apache.flink.Bad: no such function\n\tat d>"]})
+            return (
+                (200, result)
+                if result
+                else (
+                    500,
+                    {
+                        "errors": [
+                            "Internal server error.",
+                            "<Exception on server side:\norg.apache.Some: x\n"
+                            "\tat a.b(C.java:1)\nCaused by: org.apache.flink.Bad: no such function\n\tat d>",
+                        ]
+                    },
+                )
+            )
         return 404, {"errors": ["Not found."]}
 
     def __enter__(self):

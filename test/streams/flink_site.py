@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs a job in Flink and in Quorate's own engine, and compares the results."""
+
 import collections
 import contextlib
 import json
@@ -53,15 +54,35 @@ class Site:
 
     def __init__(self, directory, stack, settings=""):
         self.directory = directory
-        subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj",
-                        "/CN=k", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", "broker.pem",
-                        "-out", "broker.pem"], cwd=directory, check=True, capture_output=True)
+        subprocess.run(
+            [
+                "openssl",
+                "req",
+                "-x509",
+                "-newkey",
+                "rsa:2048",
+                "-nodes",
+                "-subj",
+                "/CN=k",
+                "-addext",
+                "subjectAltName=IP:127.0.0.1",
+                "-keyout",
+                "broker.pem",
+                "-out",
+                "broker.pem",
+            ],
+            cwd=directory,
+            check=True,
+            capture_output=True,
+        )
         pem = (directory / "broker.pem").read_text()
-        (directory / "ca.pem").write_text(pem[pem.index("-----BEGIN CERTIFICATE"):])
+        (directory / "ca.pem").write_text(pem[pem.index("-----BEGIN CERTIFICATE") :])
         self.broker = stack.enter_context(
-            kafka_broker.Broker(directory / "kafka", directory / "broker.pem"))
+            kafka_broker.Broker(directory / "kafka", directory / "broker.pem")
+        )
         self.flink = stack.enter_context(
-            flink.Flink(directory / "flink", 2, SETTINGS + settings, JAVA_OPTIONS))
+            flink.Flink(directory / "flink", 2, SETTINGS + settings, JAVA_OPTIONS)
+        )
         self.runner = f"flink={self.flink.gateway()}"
         self.cluster = stack.enter_context(Cluster(directory / "cluster", 1, settings=STEADY))
         self.workers = stack.enter_context(Workers(self.cluster.start(), directory))
@@ -72,16 +93,29 @@ class Site:
         self.topic = f"connector = 'kafka', brokers = '{self.broker.address}'"
 
     def submit(self, name, script, *options, runner=None):
-        submit(self.cluster, self.directory, name, script, "--runner", runner or self.runner,
-               "--parallel", "2", "--interval", "3s", *options)
+        submit(
+            self.cluster,
+            self.directory,
+            name,
+            script,
+            "--runner",
+            runner or self.runner,
+            "--parallel",
+            "2",
+            "--interval",
+            "3s",
+            *options,
+        )
         return self.job_of(name)
 
     def job_of(self, name, parallel=""):
         """Waits until the job has started, and returns its path in Flink's API."""
+
         def path():
             url = status(self.cluster, name).get("url")
             job = url and "/jobs/" + url.split("/")[-2]
             return job and self.flink.ask(job)["name"].endswith(str(parallel)) and job
+
         return self.wait(name, path)
 
     def wait(self, name, is_done):
@@ -110,8 +144,10 @@ class Site:
         return found
 
     def cancel(self, name):
-        assert quorate(self.cluster, "cancel", name, "--wait", f"{WITHIN}s",
-                       within=WITHIN).returncode == 0
+        assert (
+            quorate(self.cluster, "cancel", name, "--wait", f"{WITHIN}s", within=WITHIN).returncode
+            == 0
+        )
         wait_until(lambda: self.flink.free_slots() == self.flink.slots, within=WITHIN)
 
     def send(self, topic, rows, partitions=2):
@@ -156,12 +192,17 @@ def assert_same_rows(site, name, script_of, sinks, shown=dict):
         for sink in sinks:
             site.broker.create(f"{name}_{engine}_{sink}")
     (site.directory / "local.sql").write_text(script_of(f"{name}_local_"))
-    subprocess.run([ENGINE, "run", "--python", sys.executable, site.directory / "local.sql"],
-                   check=True, timeout=WITHIN)
+    subprocess.run(
+        [ENGINE, "run", "--python", sys.executable, site.directory / "local.sql"],
+        check=True,
+        timeout=WITHIN,
+    )
     site.submit(name, script_of(f"{name}_flink_"), "--failures-max", "0")
     assert site.wait(name, lambda: status(site.cluster, name)["state"] == "finished")
-    found = {sink: (site.rows(f"{name}_local_{sink}"), site.rows(f"{name}_flink_{sink}"))
-             for sink in sinks}
+    found = {
+        sink: (site.rows(f"{name}_local_{sink}"), site.rows(f"{name}_flink_{sink}"))
+        for sink in sinks
+    }
     wrong = {sink: rows for sink, rows in found.items() if shown(rows[0]) != shown(rows[1])}
     assert not wrong, wrong
     return {sink: rows[0] for sink, rows in found.items()}
@@ -176,8 +217,13 @@ def new_topic(site, rows):
 
 def refusal_of(script):
     """Returns the first line of what `submit` says about a script for Flink, or nothing."""
-    done = subprocess.run([ENGINE, "check-flink", "job.sql", str(len(script.encode()))],
-                          input=script, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [ENGINE, "check-flink", "job.sql", str(len(script.encode()))],
+        input=script,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode in (0, 1), script + done.stderr
     return re.sub(r".*?job\.sql:\d+:\d+: ", "", done.stderr.split("\n")[0]) * done.returncode
 

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A real Kafka broker on this machine, which can be killed and started again."""
+
 import importlib.util
 import subprocess
 
@@ -32,8 +33,12 @@ class Broker(Server):
     def __init__(self, directory, certificate=None):
         self.secure_address = certificate and f"127.0.0.1:{free_port()}"
         try:
-            super().__init__(directory, None, certificate and f"SASL_SSL://{self.secure_address}",
-                             SECURE.format(certificate) if certificate else "")
+            super().__init__(
+                directory,
+                None,
+                certificate and f"SASL_SSL://{self.secure_address}",
+                SECURE.format(certificate) if certificate else "",
+            )
         except Missing as lack:
             pytest.skip(str(lack))
 
@@ -43,7 +48,7 @@ class Broker(Server):
         try:
             KafkaAdminClient(bootstrap_servers=self.address, **PATIENCE).close()
             return True
-        except (KafkaError, OSError):
+        except KafkaError, OSError:
             return False
 
     def create(self, topic, partitions=1):
@@ -66,8 +71,16 @@ class Broker(Server):
     def consumer_groups(self, *words):
         """Returns the output of Kafka's tool kafka-consumer-groups."""
         return subprocess.check_output(
-            [*self.java, "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
-             "--bootstrap-server", self.address, *words], text=True, timeout=START_WITHIN)
+            [
+                *self.java,
+                "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+                "--bootstrap-server",
+                self.address,
+                *words,
+            ],
+            text=True,
+            timeout=START_WITHIN,
+        )
 
     def lag_of(self, group):
         """Returns the committed offset and the lag of each partition."""
@@ -76,16 +89,18 @@ class Broker(Server):
 
     def producer(self, **options):
         """Returns an idempotent producer, which sends no duplicates when the broker is killed."""
-        return KafkaProducer(bootstrap_servers=self.address, enable_idempotence=True, **PATIENCE,
-                             **options)
+        return KafkaProducer(
+            bootstrap_servers=self.address, enable_idempotence=True, **PATIENCE, **options
+        )
 
     def read(self, topic, isolation="read_committed"):
         """Returns all current messages of the topic as (key, value)."""
         return [(message.key, message.value) for message in self.messages(topic, isolation)]
 
     def messages(self, topic, isolation="read_committed"):
-        consumer = KafkaConsumer(bootstrap_servers=self.address, isolation_level=isolation,
-                                 enable_auto_commit=False)
+        consumer = KafkaConsumer(
+            bootstrap_servers=self.address, isolation_level=isolation, enable_auto_commit=False
+        )
         parts = [TopicPartition(topic, part) for part in consumer.partitions_for_topic(topic)]
         consumer.assign(parts)
         consumer.seek_to_beginning()

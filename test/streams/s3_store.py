@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """An in-memory fake of the part of S3 that checkpoints use. It verifies request signatures."""
+
 import hashlib
 import hmac
 import http.server
@@ -15,17 +16,30 @@ def signature(method, path, query, headers, body):
     """Computes the expected AWS Signature Version 4 of a request."""
     digest = hashlib.sha256(body).hexdigest()
     time, signed = headers["x-amz-date"], "host;x-amz-content-sha256;x-amz-date"
-    canonical = "\n".join([method, path, query, f"host:{headers['host']}",
-                           f"x-amz-content-sha256:{digest}", f"x-amz-date:{time}", "", signed,
-                           digest])
+    canonical = "\n".join(
+        [
+            method,
+            path,
+            query,
+            f"host:{headers['host']}",
+            f"x-amz-content-sha256:{digest}",
+            f"x-amz-date:{time}",
+            "",
+            signed,
+            digest,
+        ]
+    )
     scope = f"{time[:8]}/{REGION}/s3/aws4_request"
-    text = "\n".join(["AWS4-HMAC-SHA256", time, scope,
-                      hashlib.sha256(canonical.encode()).hexdigest()])
+    text = "\n".join(
+        ["AWS4-HMAC-SHA256", time, scope, hashlib.sha256(canonical.encode()).hexdigest()]
+    )
     key = ("AWS4" + SECRET).encode()
     for part in (time[:8], REGION, "s3", "aws4_request"):
         key = hmac.new(key, part.encode(), hashlib.sha256).digest()
-    return (f"AWS4-HMAC-SHA256 Credential={KEY_ID}/{scope}, SignedHeaders={signed}, "
-            f"Signature={hmac.new(key, text.encode(), hashlib.sha256).hexdigest()}")
+    return (
+        f"AWS4-HMAC-SHA256 Credential={KEY_ID}/{scope}, SignedHeaders={signed}, "
+        f"Signature={hmac.new(key, text.encode(), hashlib.sha256).hexdigest()}"
+    )
 
 
 class Store:
@@ -52,12 +66,19 @@ class Store:
                 body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
                 path, _, query = self.path.partition("?")
                 headers = {name.lower(): value for name, value in self.headers.items()}
-                if headers.get("authorization") != signature(self.command, path, query, headers,
-                                                             body):
+                if headers.get("authorization") != signature(
+                    self.command, path, query, headers, body
+                ):
                     return self.reply(403, b"<Error><Code>SignatureDoesNotMatch</Code></Error>")
                 with store.lock:
-                    return self.reply(*store.answer(self.command, urllib.parse.unquote(path),
-                                                    urllib.parse.parse_qs(query), body))
+                    return self.reply(
+                        *store.answer(
+                            self.command,
+                            urllib.parse.unquote(path),
+                            urllib.parse.parse_qs(query),
+                            body,
+                        )
+                    )
 
             do_GET = do_PUT = do_DELETE = handle_any
 
@@ -74,12 +95,16 @@ class Store:
             return 204, b""
         if "list-type" in query:
             bucket = re.match("/[^/]+/?", path)[0].rstrip("/") + "/"
-            names = [name[len(bucket):] for name in sorted(self.objects)
-                     if name.startswith(bucket + query["prefix"][0])]
+            names = [
+                name[len(bucket) :]
+                for name in sorted(self.objects)
+                if name.startswith(bucket + query["prefix"][0])
+            ]
             after = query.get("continuation-token", [""])[0].removeprefix("after & ")
             names = [name for name in names if name > after]
-            keys = "".join(f"<Contents><Key>{escape(name)}</Key></Contents>"
-                           for name in names[:self.page])
+            keys = "".join(
+                f"<Contents><Key>{escape(name)}</Key></Contents>" for name in names[: self.page]
+            )
             if len(names) > self.page:
                 token = escape("after & " + names[self.page - 1])
                 keys += f"<NextContinuationToken>{token}</NextContinuationToken>"
@@ -88,8 +113,12 @@ class Store:
 
     @property
     def environment(self):
-        return {"AWS_ACCESS_KEY_ID": KEY_ID, "AWS_SECRET_ACCESS_KEY": SECRET, "AWS_REGION": REGION,
-                "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.server.server_address[1]}"}
+        return {
+            "AWS_ACCESS_KEY_ID": KEY_ID,
+            "AWS_SECRET_ACCESS_KEY": SECRET,
+            "AWS_REGION": REGION,
+            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.server.server_address[1]}",
+        }
 
     def __enter__(self):
         return self

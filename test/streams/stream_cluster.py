@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs stream jobs on the workers of a cluster."""
+
 import json
 import os
 import pathlib
@@ -53,9 +54,24 @@ class Workers:
         self.running = []
 
     def start(self, *options):
-        self.running.append(subprocess.Popen(
-            ["setpriv", "--pdeathsig", "KILL", BINARY, "stream", "worker", "--cluster", self.nodes,
-             *options], stdout=self.log, stderr=self.log, env={**os.environ, **self.environment}))
+        self.running.append(
+            subprocess.Popen(
+                [
+                    "setpriv",
+                    "--pdeathsig",
+                    "KILL",
+                    BINARY,
+                    "stream",
+                    "worker",
+                    "--cluster",
+                    self.nodes,
+                    *options,
+                ],
+                stdout=self.log,
+                stderr=self.log,
+                env={**os.environ, **self.environment},
+            )
+        )
 
     def __enter__(self):
         return self
@@ -69,8 +85,13 @@ class Workers:
 
 def quorate(cluster, *words, within=60):
     node = random.choice(cluster.running())
-    return subprocess.run([BINARY, "stream", *words, "--node", f"127.0.0.1:{node.http}"],
-                          capture_output=True, text=True, timeout=within, check=False)
+    return subprocess.run(
+        [BINARY, "stream", *words, "--node", f"127.0.0.1:{node.http}"],
+        capture_output=True,
+        text=True,
+        timeout=within,
+        check=False,
+    )
 
 
 def status(cluster, job):
@@ -102,8 +123,12 @@ def read_results(cluster):
         hot = {key: client.get(key) for key in keys}
         dear = []
         while messages := client.execute_command("QUEUE.CONSUME", "dear", "COUNT", 1000):
-            dear += [dict(zip(message[::2], message[1::2]))["body"]
-                     if isinstance(message, list) else message["body"] for message in messages]
+            dear += [
+                dict(zip(message[::2], message[1::2]))["body"]
+                if isinstance(message, list)
+                else message["body"]
+                for message in messages
+            ]
     return hot, sorted(dear)
 
 
@@ -124,7 +149,7 @@ def kill_one(workers):
 def produce(client, queue, rows):
     for begin in range(0, len(rows), 50):
         with client.pipeline(transaction=False) as calls:
-            for row in rows[begin:begin + 50]:
+            for row in rows[begin : begin + 50]:
                 calls.execute_command("QUEUE.PRODUCE", queue, json.dumps(row))
             calls.execute()
         time.sleep(0.05)

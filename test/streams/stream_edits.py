@@ -1,11 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
 """A job with state, the edits that it must survive, and its expected output."""
+
 import datetime
 
 from quorate import streams
 
-EDITS = ["body", "on_timer", "field", "column", "Python before", "SQL before", "map after",
-         "filter after", "second sink", "renamed sink"]
+EDITS = [
+    "body",
+    "on_timer",
+    "field",
+    "column",
+    "Python before",
+    "SQL before",
+    "map after",
+    "filter after",
+    "second sink",
+    "renamed sink",
+]
 
 
 def count(row, context):
@@ -20,8 +31,12 @@ def count_again(row, context):
 
 def edited_job(kind, name, edits):
     job = streams.Job("cards")
-    columns = {"card": str, **({"shops": "VARCHAR[]"} if "field" in edits else {}), "amount": int,
-               "at": datetime.datetime}
+    columns = {
+        "card": str,
+        **({"shops": "VARCHAR[]"} if "field" in edits else {}),
+        "amount": int,
+        "at": datetime.datetime,
+    }
     rows = source = job.source("payments", columns, time="at", connector="stream")
     if "Python before" in edits:
         rows = rows.filter(lambda row: row["amount"] > 0)
@@ -30,15 +45,22 @@ def edited_job(kind, name, edits):
     named = {"name": name} if name else {}
     if kind == "process":
         rows = rows.key_by("card").process(
-            count_again if "body" in edits else count, {"card": str, "n": int},
-            on_timer=(lambda context: None) if "on_timer" in edits else None, **named)
+            count_again if "body" in edits else count,
+            {"card": str, "n": int},
+            on_timer=(lambda context: None) if "on_timer" in edits else None,
+            **named,
+        )
     elif kind == "join":
         rows = rows.join(source, "card", within=3, **named)
     else:
         keyed = rows.key_by("card")
         keyed = keyed.window(streams.tumble(4)) if kind != "total" else keyed
-        rows = keyed.aggregate(n=streams.sum("amount") if kind != "apply" else streams.apply(
-            lambda group: sum(row["amount"] for row in group), int), **named)
+        rows = keyed.aggregate(
+            n=streams.sum("amount")
+            if kind != "apply"
+            else streams.apply(lambda group: sum(row["amount"] for row in group), int),
+            **named,
+        )
     if "column" in edits:
         rows = rows.map(lambda row: {**row, "why": None}, {**rows.columns, "why": str})
     if "map after" in edits:

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs a stream job without a cluster, and reads its output."""
+
 import collections
 import json
 import pathlib
@@ -18,8 +19,14 @@ NEEDS_ENGINE = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build s
 
 def run(directory, script, text=""):
     (directory / "job.sql").write_text(script)
-    return subprocess.run([BINARY, "stream", "run", "job.sql"], cwd=directory, input=text,
-                          capture_output=True, text=True, timeout=120)
+    return subprocess.run(
+        [BINARY, "stream", "run", "job.sql"],
+        cwd=directory,
+        input=text,
+        capture_output=True,
+        text=True,
+        timeout=120,
+    )
 
 
 def rows(done):

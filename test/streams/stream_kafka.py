@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs stream jobs against a Kafka broker."""
+
 import subprocess
 
 import pytest
@@ -17,5 +18,11 @@ def broker(tmp_path_factory):
 
 def run(directory, script, *options):
     (directory / "job.sql").write_text(script)
-    return subprocess.run([BINARY, "stream", "run", *options, "job.sql"], cwd=directory,
-                          capture_output=True, text=True, timeout=120, check=False)
+    return subprocess.run(
+        [BINARY, "stream", "run", *options, "job.sql"],
+        cwd=directory,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )

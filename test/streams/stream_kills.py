@@ -6,6 +6,7 @@ compares what a third-party client reads with what a run without faults would ha
     ./dev kills                 100 kills, some ten minutes
     ./dev kills --count 1000    more of them; --seed N: other moments
 """
+
 import argparse
 import collections
 import json
@@ -61,9 +62,13 @@ class Load(threading.Thread):
 
     def send(self, number, second, price):
         clock = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(START + second))
-        self.producer.send("bid", json.dumps({"id": number, "auction": number % 11, "price": price,
-                                              "date_time": clock}).encode(),
-                           partition=number % PARTITIONS)
+        self.producer.send(
+            "bid",
+            json.dumps(
+                {"id": number, "auction": number % 11, "price": price, "date_time": clock}
+            ).encode(),
+            partition=number % PARTITIONS,
+        )
 
     def run(self):
         while not self.stopped.wait(0.02):
@@ -101,12 +106,15 @@ class Found:
         bodies = {name: [value for _, value in self.broker.read(name)] for name in OUTPUTS}
         with redis.Redis(port=self.cluster.running()[0].resp, protocol=3) as client:
             while messages := client.execute_command("QUEUE.CONSUME", "hot_queue", "COUNT", 1000):
-                client.execute_command("QUEUE.ACK", "hot_queue",
-                                       *[message[b"receipt"] for message in messages])
+                client.execute_command(
+                    "QUEUE.ACK", "hot_queue", *[message[b"receipt"] for message in messages]
+                )
                 self.from_queue += [message[b"body"] for message in messages]
         bodies["hot_queue"] = self.from_queue
-        return {name: [tuple(json.loads(body).values()) for body in each]
-                for name, each in bodies.items()}
+        return {
+            name: [tuple(json.loads(body).values()) for body in each]
+            for name, each in bodies.items()
+        }
 
 
 def say(text):
@@ -124,8 +132,11 @@ def kill_worker(cluster, workers, chance):
     deadline = time.monotonic() + 60
     while True:
         seen = status(cluster, "bids")
-        busy = [worker for worker in workers.running
-                if seen.get("worker", "").endswith(f"-{worker.pid}")]
+        busy = [
+            worker
+            for worker in workers.running
+            if seen.get("worker", "").endswith(f"-{worker.pid}")
+        ]
         if busy and seen["checkpoint"] > first:
             break
         assert time.monotonic() < deadline, seen
@@ -183,8 +194,9 @@ def run_under_kills(directory, cluster, broker, kills, seed=26):
         found = Found(cluster, broker)
         deadline = time.monotonic() + 120
         now = found.read()
-        while time.monotonic() < deadline and any(len(now[name]) < len(rows)
-                                                  for name, rows in expected.items()):
+        while time.monotonic() < deadline and any(
+            len(now[name]) < len(rows) for name, rows in expected.items()
+        ):
             time.sleep(0.5)
             now = found.read()
         say("the last row is out")
@@ -195,18 +207,26 @@ def run_under_kills(directory, cluster, broker, kills, seed=26):
     for name, rows in expected.items():
         lost, more = difference(rows, now[name]), difference(now[name], rows)
         if lost or more:
-            faults.append(f"{name}: {len(lost)} rows are lost, as {lost[:3]}; {len(more)} are too "
-                          f"many, as {more[:3]}; the job: {seen}")
+            faults.append(
+                f"{name}: {len(lost)} rows are lost, as {lost[:3]}; {len(more)} are too "
+                f"many, as {more[:3]}; the job: {seen}"
+            )
     for key in range(PARTITIONS):
         if (ids := [one for one, _ in now["eager"] if one % PARTITIONS == key]) != sorted(ids):
             faults.append(f"eager: the rows of the key {key} are out of order")
-    return faults, {"kills": dict(killed), "rows read": len(load.bids), "attempts": seen["attempt"],
-                    "rows written": sum(map(len, now.values())), "state": seen["state"]}
+    return faults, {
+        "kills": dict(killed),
+        "rows read": len(load.bids),
+        "attempts": seen["attempt"],
+        "rows written": sum(map(len, now.values())),
+        "state": seen["state"],
+    }
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--count", type=int, default=100, metavar="N", help="kills in total")
     parser.add_argument("--seed", type=int, default=26, help="of the moments")
     arguments = parser.parse_args()
@@ -214,8 +234,9 @@ def main():
     begin = time.monotonic()
     (folder / "cluster").mkdir()
     with Broker(folder / "kafka") as broker, Cluster(folder / "cluster") as cluster:
-        faults, numbers = run_under_kills(folder, cluster.start(), broker, arguments.count,
-                                          arguments.seed)
+        faults, numbers = run_under_kills(
+            folder, cluster.start(), broker, arguments.count, arguments.seed
+        )
         cluster.keeps = bool(faults)
     for name, value in numbers.items():
         print(f"{name:<13} {value}")

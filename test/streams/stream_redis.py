@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs stream jobs that read and write the Redis keys of one node."""
+
 import itertools
 import json
 import struct
@@ -32,8 +33,21 @@ def client(cluster):
 def run(cluster, directory, script, *options):
     (directory / "job.sql").write_text(script)
     return subprocess.run(
-        [BINARY, "stream", "run", "--cluster", f"127.0.0.1:{cluster.running()[0].resp}", *options,
-         "job.sql"], cwd=directory, capture_output=True, text=True, timeout=120, check=False)
+        [
+            BINARY,
+            "stream",
+            "run",
+            "--cluster",
+            f"127.0.0.1:{cluster.running()[0].resp}",
+            *options,
+            "job.sql",
+        ],
+        cwd=directory,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
 
 
 def add(client, stream, entries):

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """With --checkpoints, killing a job at any time does not change its output."""
+
 import contextlib
 import json
 import pathlib
@@ -61,13 +62,19 @@ def prepare(directory, events):
         file.write("seen,page\n")
         for i in range(events // 2):
             second = i * 1000 // 500000 + i // 500
-            file.write(f"2026-01-01 {second // 3600:02}:{second // 60 % 60:02}:{second % 60:02},"
-                       f"{i * 7919 % 13}\n")
+            file.write(
+                f"2026-01-01 {second // 3600:02}:{second // 60 % 60:02}:{second % 60:02},"
+                f"{i * 7919 % 13}\n"
+            )
 
 
 def start(directory, *options):
-    return subprocess.Popen([BINARY, "stream", "run", *options, "job.sql"], cwd=directory,
-                            stderr=subprocess.PIPE, text=True)
+    return subprocess.Popen(
+        [BINARY, "stream", "run", *options, "job.sql"],
+        cwd=directory,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
 
 
 def wait_for_checkpoint(state, job):
@@ -96,8 +103,15 @@ def kill_again_and_again(place, events, threads, kills_max):
     chance = random.Random(26)
     kills = 0
     while kills < kills_max:
-        job = start(killed, "--checkpoints", "state", "--interval", "20",
-                    "--parallel", str(1 + kills % threads))
+        job = start(
+            killed,
+            "--checkpoints",
+            "state",
+            "--interval",
+            "20",
+            "--parallel",
+            str(1 + kills % threads),
+        )
         if kills % 4 != 0:  # otherwise, kill it even before it makes progress
             wait_for_checkpoint(killed / "state", job)
         try:
@@ -119,11 +133,17 @@ def kill_again_and_again(place, events, threads, kills_max):
     return kills
 
 
-@pytest.mark.parametrize("threads, events, kills", [
-    (3, 20_000, 4), pytest.param(1, 60_000, 20, marks=pytest.mark.soak),
-    pytest.param(3, 60_000, 20, marks=pytest.mark.soak)])
-def test_a_job_that_is_killed_again_and_again_writes_each_row_once(tmp_path, threads, events,
-                                                                   kills):
+@pytest.mark.parametrize(
+    "threads, events, kills",
+    [
+        (3, 20_000, 4),
+        pytest.param(1, 60_000, 20, marks=pytest.mark.soak),
+        pytest.param(3, 60_000, 20, marks=pytest.mark.soak),
+    ],
+)
+def test_a_job_that_is_killed_again_and_again_writes_each_row_once(
+    tmp_path, threads, events, kills
+):
     while kill_again_and_again(tmp_path / str(events), events, threads, kills) < kills // 2:
         events *= 2  # the job finished too early on a fast machine
 
@@ -132,7 +152,8 @@ def test_checkpoints_are_refused_if_a_job_could_not_resume_correctly(tmp_path):
     prepare(tmp_path / "job", 1000)
     job = tmp_path / "job"
     (job / "job.sql").write_text(
-        "CREATE TABLE t (a BIGINT) WITH (connector = 'stdin'); SELECT * FROM t;")
+        "CREATE TABLE t (a BIGINT) WITH (connector = 'stdin'); SELECT * FROM t;"
+    )
     command = [BINARY, "stream", "run", "--checkpoints", "state", "job.sql"]
     pipe = subprocess.run(command, cwd=job, input='{"a": 1}\n', capture_output=True, text=True)
     assert pipe.returncode == 1 and "cannot be read again" in pipe.stderr
@@ -144,14 +165,22 @@ def test_checkpoints_are_refused_if_a_job_could_not_resume_correctly(tmp_path):
 
 def test_a_script_may_change_if_its_state_stays_compatible(tmp_path):
     (tmp_path / "rows").write_text("".join(f'{{"a": {i}}}\n' for i in range(10)))
-    tables = ("CREATE TABLE t (a BIGINT) WITH (connector = 'file', path = 'rows');"
-              "CREATE TABLE sum (a HUGEINT) WITH (connector = 'file', path = 'sum');"
-              "CREATE TABLE big (a BIGINT) WITH (connector = 'file', path = 'big');")
+    tables = (
+        "CREATE TABLE t (a BIGINT) WITH (connector = 'file', path = 'rows');"
+        "CREATE TABLE sum (a HUGEINT) WITH (connector = 'file', path = 'sum');"
+        "CREATE TABLE big (a BIGINT) WITH (connector = 'file', path = 'big');"
+    )
 
     def go_on(queries):
         (tmp_path / "job.sql").write_text(tables + queries)
-        return subprocess.run([BINARY, "stream", "run", "--checkpoints", "state", "job.sql"],
-                              cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+        return subprocess.run(
+            [BINARY, "stream", "run", "--checkpoints", "state", "job.sql"],
+            cwd=tmp_path,
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
 
     total = "INSERT INTO sum SELECT sum(a) FROM t;"
     assert go_on(total + "INSERT INTO big SELECT a FROM t WHERE a > 7;").returncode == 0
@@ -178,10 +207,14 @@ INSERT INTO counts SELECT id, count(*) FROM (FROM keys UNION ALL FROM changes) G
 """)
     sizes = {}
     deadline = time.monotonic() + 120
-    with subprocess.Popen([BINARY, "stream", "run", "--checkpoints", "state", "--interval", "200",
-                           "job.sql"], cwd=tmp_path) as job:
-        while max(sizes.values(), default=0) < 5_000_000 or statistics.median(
-                sizes.values()) > 1_000_000:
+    with subprocess.Popen(
+        [BINARY, "stream", "run", "--checkpoints", "state", "--interval", "200", "job.sql"],
+        cwd=tmp_path,
+    ) as job:
+        while (
+            max(sizes.values(), default=0) < 5_000_000
+            or statistics.median(sizes.values()) > 1_000_000
+        ):
             assert job.poll() is None and time.monotonic() < deadline, sizes
             for file in (tmp_path / "state").glob("checkpoint-*"):
                 with contextlib.suppress(FileNotFoundError):
@@ -196,8 +229,11 @@ def test_a_job_resumes_from_a_checkpoint_of_the_first_release(tmp_path):
         (folder / "job.sql").write_text(script)
         subprocess.run([ENGINE, "run", *options, "job.sql"], cwd=folder, check=True, timeout=120)
         changes = map(json.loads, (folder / "totals.json").read_text().splitlines())
-        return (sorted((folder / "results.csv").read_text().splitlines()),
-                {row["k"]: row for row in changes})
+        return (
+            sorted((folder / "results.csv").read_text().splitlines()),
+            {row["k"]: row for row in changes},
+        )
+
     saved = pathlib.Path(__file__).with_name("release-0.1.0")
     resumed, fresh = (shutil.copytree(saved, tmp_path / name) for name in ("resumed", "fresh"))
     assert results_of(resumed, "--checkpoints", "state") == results_of(fresh)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Submits jobs to a cluster, kills processes, and checks the results with a Redis client."""
+
 import json
 import random
 import subprocess
@@ -9,8 +10,18 @@ import pytest
 import redis
 
 from cluster import BINARY, Cluster
-from stream_cluster import (QUERY, SOURCE, TABLES, Workers, accept_tables, quorate, read_results,
-                            status, undisturbed, wait_for)
+from stream_cluster import (
+    QUERY,
+    SOURCE,
+    TABLES,
+    Workers,
+    accept_tables,
+    quorate,
+    read_results,
+    status,
+    undisturbed,
+    wait_for,
+)
 from stream_engine import NEEDS_ENGINE
 from waiting import wait_until
 
@@ -22,8 +33,10 @@ def test_a_worker_finds_its_cluster_through_the_variables(tmp_path, directory, m
     token.write_text("r" * 48 + "\n")
     token.chmod(0o600)
     settings = {"access.control": True, "access.root_token_file": str(token)}
-    with Cluster(directory, count=1, settings=settings) as cluster, \
-            Workers(cluster, tmp_path) as workers:
+    with (
+        Cluster(directory, count=1, settings=settings) as cluster,
+        Workers(cluster, tmp_path) as workers,
+    ):
         cluster.nodes[1].start()
         wait_until(cluster.nodes[1].ready)
         monkeypatch.setenv("QUORATE_TOKEN", f"@{token}")
@@ -31,8 +44,11 @@ def test_a_worker_finds_its_cluster_through_the_variables(tmp_path, directory, m
         workers.running.append(subprocess.Popen([BINARY, "stream", "worker", "--name", "found"]))
         monkeypatch.setenv("QUORATE_NODES", "127.0.0.1:1")
         workers.start("--name", "explicit")
-        wait_until(lambda: all(name in quorate(cluster, "workers").stdout
-                               for name in ("found", "explicit")))
+        wait_until(
+            lambda: all(
+                name in quorate(cluster, "workers").stdout for name in ("found", "explicit")
+            )
+        )
 
 
 @pytest.mark.parametrize("kills", [pytest.param(0, marks=pytest.mark.soak), 6])
@@ -88,8 +104,9 @@ def test_jobs_can_be_listed_cancelled_and_resumed(tmp_path, directory, keep):
         accept_tables(cluster)
         assert quorate(cluster, "savepoint", "slow").returncode == 0
         workers.start()
-        again = quorate(cluster, "submit", str(tmp_path / "slow.sql"), "--from", "slow",
-                        "--savepoint", saved[1])
+        again = quorate(
+            cluster, "submit", str(tmp_path / "slow.sql"), "--from", "slow", "--savepoint", saved[1]
+        )
         assert again.returncode == 0, again.stderr
         assert wait_until(lambda: status(cluster, "slow").get("rows")) >= rows, "it began anew"
         quorate(cluster, "cancel", "slow")
@@ -109,24 +126,37 @@ INSERT INTO known SELECT page FROM clicks JOIN pages USING (page);
 EFFECT = "COPY (SELECT 1) TO 'made_by_the_check.csv';\n"
 
 
-@pytest.mark.parametrize("script, error", [
-    ("SELECT 1;\nSELEC 2;", 'job.sql:2:1: syntax error at or near "SELEC"\n  SELEC 2;\n  ^\n'),
-    ("CREATE TABLE t (n BIGINT) WITH (connector = 'queue');\nINSERT INTO t SELECT m FROM t;",
-     "job.sql:2:22: "),
-    ("SET memory_limit = '1GB';\nDROP TABLE IF EXISTS t;\nCREATE TABLE t AS FROM u;",
-     "job.sql:3:24: "),
-    ("CREATE TABLE t (n BIGINT) WITH (connector = 'quue');", "job.sql:1:1: "),
-    ("SELECT 1;", "job.sql:1:1: a job in a cluster has no standard output"),
-    (ELSEWHERE + "SELEC 2;", "job.sql:6:1: syntax error"),
-    (EFFECT + "SELEC 2;", "job.sql:2:1: syntax error"),
-    (ELSEWHERE, None),
-    (EFFECT + "INSERT INTO whatever SELECT 1;", None)])
+@pytest.mark.parametrize(
+    "script, error",
+    [
+        ("SELECT 1;\nSELEC 2;", 'job.sql:2:1: syntax error at or near "SELEC"\n  SELEC 2;\n  ^\n'),
+        (
+            "CREATE TABLE t (n BIGINT) WITH (connector = 'queue');\nINSERT INTO t SELECT m FROM t;",
+            "job.sql:2:22: ",
+        ),
+        (
+            "SET memory_limit = '1GB';\nDROP TABLE IF EXISTS t;\nCREATE TABLE t AS FROM u;",
+            "job.sql:3:24: ",
+        ),
+        ("CREATE TABLE t (n BIGINT) WITH (connector = 'quue');", "job.sql:1:1: "),
+        ("SELECT 1;", "job.sql:1:1: a job in a cluster has no standard output"),
+        (ELSEWHERE + "SELEC 2;", "job.sql:6:1: syntax error"),
+        (EFFECT + "SELEC 2;", "job.sql:2:1: syntax error"),
+        (ELSEWHERE, None),
+        (EFFECT + "INSERT INTO whatever SELECT 1;", None),
+    ],
+)
 def test_submit_refuses_a_script_that_is_wrong(tmp_path, script, error):
     """There is no cluster, so a script that passed the check would fail with another error."""
     (tmp_path / "job.sql").write_text(script)
-    done = subprocess.run([BINARY, "stream", "submit", "job.sql", "--node", "127.0.0.1:1",
-                           "--timeout", "500ms"],
-                          cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(
+        [BINARY, "stream", "submit", "job.sql", "--node", "127.0.0.1:1", "--timeout", "500ms"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
     if error:
         assert done.returncode == 1 and done.stderr.startswith(error), done.stderr
     else:
@@ -142,9 +172,14 @@ def test_submit_reports_the_position_of_a_query_that_can_never_emit_a_row(tmp_pa
         INSERT INTO counts SELECT page, count(*)
           FROM tumble(clicks, seen, INTERVAL 1 HOUR) GROUP BY page, window_end;
         INSERT INTO counts SELECT page, 1 FROM clicks ORDER BY page;""")
-    done = subprocess.run([BINARY, "stream", "submit", "job.sql", "--node", "127.0.0.1:1",
-                           "--timeout", "500ms"],
-                          cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(
+        [BINARY, "stream", "submit", "job.sql", "--node", "127.0.0.1:1", "--timeout", "500ms"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
     assert done.stderr.count("emits rows only when its input ends") == 1, done.stderr
     assert "job.sql:7:9: " in done.stderr and "clicks has no end" in done.stderr
     assert done.returncode == 1
@@ -161,8 +196,20 @@ def test_the_queue_output_of_a_second_run_is_not_dropped_as_a_duplicate(tmp_path
         cluster.start()
         node = cluster.running()[0]
         for state in ("first", "second"):
-            subprocess.run([BINARY, "stream", "run", "--cluster", f"127.0.0.1:{node.resp}",
-                            "--checkpoints", tmp_path / state, job], check=True, timeout=60)
+            subprocess.run(
+                [
+                    BINARY,
+                    "stream",
+                    "run",
+                    "--cluster",
+                    f"127.0.0.1:{node.resp}",
+                    "--checkpoints",
+                    tmp_path / state,
+                    job,
+                ],
+                check=True,
+                timeout=60,
+            )
         _, found = read_results(cluster)
         assert found == sorted([f'"{n}\nsecond line"' for n in range(50)] * 2)
         keep(cluster)
@@ -180,9 +227,18 @@ def test_a_full_queue_applies_backpressure_to_a_job(tmp_path, directory, keep, s
         node = cluster.running()[0]
         with redis.Redis(port=node.resp, protocol=3, decode_responses=True) as client:
             client.execute_command("QUEUE.CONFIGURE", "few", "MESSAGES", 20)
-            running = subprocess.Popen([BINARY, "stream", "run", "--cluster",
-                                        f"127.0.0.1:{node.resp}", "--checkpoints",
-                                        tmp_path / "state", job])
+            running = subprocess.Popen(
+                [
+                    BINARY,
+                    "stream",
+                    "run",
+                    "--cluster",
+                    f"127.0.0.1:{node.resp}",
+                    "--checkpoints",
+                    tmp_path / "state",
+                    job,
+                ]
+            )
             wait_until(lambda: client.execute_command("QUEUE.INFO", "few")["waiting"])
             time.sleep(seconds)  # 15 s is longer than a client retries a call
             found = []

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Random edits of random jobs. An accepted edit must give the rows of a model in plain Python, in
 which each step keeps its own state, and the edit applies from the next row."""
+
 import collections
 import copy
 import dataclasses
@@ -25,11 +26,13 @@ assert client and cluster  # fixtures
 ROW = {"user": str, "shop": str, "amount": int}
 WINDOW_SECONDS = 5
 # Users and shops have the same names, so a step with the wrong key would find state.
-KEYS = {"user": "user",
-        "shop": "shop",
-        "f(user)": lambda row: row["user"],
-        "g(user)": lambda row: str(row["user"]),
-        "f(shop)": lambda row: row["shop"]}
+KEYS = {
+    "user": "user",
+    "shop": "shop",
+    "f(user)": lambda row: row["user"],
+    "g(user)": lambda row: str(row["user"]),
+    "f(shop)": lambda row: row["shop"],
+}
 REWRITTEN_KEYS = {"f(user)": "g(user)", "g(user)": "f(user)"}
 
 
@@ -37,14 +40,19 @@ def summing(weight):
     def running_sum(row, context):
         context.state["n"] = (context.state.get("n", 0) + weight * row["amount"]) % 1009
         yield {"user": row["user"], "shop": row["shop"], "amount": context.state["n"]}
+
     return running_sum
 
 
 def counting(weight):
     def running_count(row, context):
         context.state["n"] = context.state.get("n", 0) + weight
-        yield {"user": row["user"], "shop": row["shop"],
-               "amount": context.state["n"] + row["amount"]}
+        yield {
+            "user": row["user"],
+            "shop": row["shop"],
+            "amount": context.state["n"] + row["amount"],
+        }
+
     return running_count
 
 
@@ -59,13 +67,19 @@ class Step:
 
     def run(self, rows, watermark):
         """Returns the new rows of a keyed function, or all current rows of an aggregate."""
-        self.waiting += [(row["time"], row["shop" if "shop" in self.key else "user"], row)
-                         for row in rows]
+        self.waiting += [
+            (row["time"], row["shop" if "shop" in self.key else "user"], row) for row in rows
+        ]
         due = sorted(one for one in self.waiting if one[0] < watermark or self.kind == "total")
         self.waiting = [one for one in self.waiting if one not in due]
         if callable(self.kind):
-            return [{**made, "time": time} for time, key, row in due for made in self.kind(
-                self.weight)(row, types.SimpleNamespace(state=self.state.setdefault(key, {})))]
+            return [
+                {**made, "time": time}
+                for time, key, row in due
+                for made in self.kind(self.weight)(
+                    row, types.SimpleNamespace(state=self.state.setdefault(key, {}))
+                )
+            ]
         for time, key, row in due:
             end = (time // WINDOW_SECONDS + 1) * WINDOW_SECONDS if self.kind == "window" else 0
             self.state[key, end] = self.state.get((key, end), 0) + row["amount"]
@@ -87,8 +101,10 @@ class Model:
     def job(self, name):
         job = streams.Job(name)
         columns = {**{f"field{n}": int for n in range(self.fields)}, **ROW, "at": datetime.datetime}
-        rows, *others = (job.source(name + source, columns, time="at", connector="stream")
-                         for source in self.sources)
+        rows, *others = (
+            job.source(name + source, columns, time="at", connector="stream")
+            for source in self.sources
+        )
         rows = rows.union(*others) if others else rows
         minimum, factor = self.minimum, self.factor
         if self.filter_kind == "SQL":
@@ -111,8 +127,11 @@ class Model:
         return job
 
     def run(self, rows, watermark):
-        rows = [{**row, "amount": row["amount"] * (self.factor or 1)} for row in rows
-                if row["amount"] >= self.minimum]
+        rows = [
+            {**row, "amount": row["amount"] * (self.factor or 1)}
+            for row in rows
+            if row["amount"] >= self.minimum
+        ]
         for step in self.steps:
             rows = step.run(rows, watermark)
         if callable(self.steps[-1].kind):
@@ -129,8 +148,12 @@ class Editor:
 
     def new_step(self, kinds):
         number = next(self.numbers)
-        return Step(self.chance.choice(kinds), self.chance.choice(list(KEYS)), number,
-                    self.chance.choice([None, f"s{number}"]))
+        return Step(
+            self.chance.choice(kinds),
+            self.chance.choice(list(KEYS)),
+            number,
+            self.chance.choice([None, f"s{number}"]),
+        )
 
     def new_model(self):
         steps = [self.new_step([summing, counting]) for _ in range(self.chance.randrange(3))]
@@ -177,8 +200,9 @@ class Editor:
 
     def edit_twin(self, model):
         if step := self.step_of(model, lambda one: callable(one.kind) and not one.name):
-            model.steps.insert(model.steps.index(step),
-                               Step(step.kind, step.key, next(self.numbers)))
+            model.steps.insert(
+                model.steps.index(step), Step(step.kind, step.key, next(self.numbers))
+            )
             return False
         return None
 
@@ -210,8 +234,9 @@ class Editor:
 
     @staticmethod
     def has_unnamed_twin(model, step):
-        return any(one.kind is step.kind and one is not step and not one.name
-                   for one in model.steps)
+        return any(
+            one.kind is step.kind and one is not step and not one.name for one in model.steps
+        )
 
 
 EDITS = [name for name in vars(Editor) if name.startswith("edit_")]
@@ -227,19 +252,33 @@ def current_rows(client, name):
 
 def send_and_check(client, job, model, chance, turn):
     """Each source gets rows with times of its own."""
-    rows = [{"user": chance.choice("123"), "shop": chance.choice("123"), "time": 24 * turn + n,
-             "amount": chance.randrange(10)} for n in range(24)]
+    rows = [
+        {
+            "user": chance.choice("123"),
+            "shop": chance.choice("123"),
+            "time": 24 * turn + n,
+            "amount": chance.randrange(10),
+        }
+        for n in range(24)
+    ]
     for number, source in enumerate(model.sources):
-        add(client, job.name + source, [
-            {**row, "at": str(BEGIN + datetime.timedelta(seconds=row["time"]))}
-            for row in rows[number::len(model.sources)]])
+        add(
+            client,
+            job.name + source,
+            [
+                {**row, "at": str(BEGIN + datetime.timedelta(seconds=row["time"]))}
+                for row in rows[number :: len(model.sources)]
+            ],
+        )
     model.run(rows, rows[-len(model.sources)]["time"])
 
     def has_right_rows():
         status = job.status()
         assert status["state"] != "failed", status["error"]
-        return (status["rows"] == 24 * (turn + 1)
-                and current_rows(client, job.name) == collections.Counter(model.output))
+        return status["rows"] == 24 * (turn + 1) and current_rows(
+            client, job.name
+        ) == collections.Counter(model.output)
+
     wait_until(has_right_rows)
 
 
@@ -255,11 +294,18 @@ def check_random_edits(nodes, client, seed):
         if (verdict := getattr(editor, edit)(edited)) is None:
             continue
         is_allowed = isinstance(verdict, dict)
-        print(f"seed {seed}: {edit} {verdict} gives",
-              [(step.kind, step.key, step.name) for step in edited.steps])
+        print(
+            f"seed {seed}: {edit} {verdict} gives",
+            [(step.kind, step.key, step.name) for step in edited.steps],
+        )
         try:
-            edited.job(name).submit(nodes, interval=0.02, state_of=name, program=str(ENGINE),
-                                    **verdict if is_allowed else {}).close()
+            edited.job(name).submit(
+                nodes,
+                interval=0.02,
+                state_of=name,
+                program=str(ENGINE),
+                **verdict if is_allowed else {},
+            ).close()
         except streams.JobFailed as refusal:
             assert not is_allowed and "cannot continue from" in str(refusal), str(refusal)
             outcomes["refused"] += 1
@@ -290,7 +336,8 @@ def test_unnamed_steps_from_one_function_keep_their_state_if_they_change_places(
 
 @pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 16), marks=pytest.mark.soak)])
 def test_an_accepted_edit_gives_the_rows_of_the_model(nodes, client, seeds):
-    outcomes = sum((check_random_edits(nodes, client, seed) for seed in seeds),
-                   collections.Counter())
+    outcomes = sum(
+        (check_random_edits(nodes, client, seed) for seed in seeds), collections.Counter()
+    )
     print(dict(outcomes))
     assert outcomes["allowed"] >= len(seeds) * len(EDITS) // 2 and outcomes["refused"] > 0

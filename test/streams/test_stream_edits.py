@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A job keeps its state through edits and releases, and never drops it without being told to."""
+
 import datetime
 import json
 import os
@@ -42,22 +43,52 @@ def result_rows(client):
     return sorted(found)
 
 
-@pytest.mark.parametrize("kind, name", [
-    ("process", None), ("join", "pairs"),
-    *[pytest.param(*case, marks=pytest.mark.soak) for case in [
-        ("process", "sums"), ("join", None), ("total", None), ("total", "sums"), ("window", None),
-        ("window", "sums"), ("apply", None), ("apply", "sums")]]])
+@pytest.mark.parametrize(
+    "kind, name",
+    [
+        ("process", None),
+        ("join", "pairs"),
+        *[
+            pytest.param(*case, marks=pytest.mark.soak)
+            for case in [
+                ("process", "sums"),
+                ("join", None),
+                ("total", None),
+                ("total", "sums"),
+                ("window", None),
+                ("window", "sums"),
+                ("apply", None),
+                ("apply", "sums"),
+            ]
+        ],
+    ],
+)
 def test_everyday_edits_of_a_running_job_keep_its_state(cluster, client, workers, kind, name):
     nodes = f"127.0.0.1:{cluster.running()[0].http}"
     for turn in range(len(EDITS) + 1):
         job = edited_job(kind, name, EDITS[:turn]).submit(
-            nodes, state_of="cards" if turn else None, interval=0.02, check=False)
-        add(client, "payments", [
-            {"card": "a", "amount": n, "shops": '["x", null]',
-             "at": str(BEGIN + datetime.timedelta(seconds=n))}
-            for n in range(3 * turn + 1, 3 * turn + 4)])
-        wait_until(lambda job=job, last=3 * turn + 3: job.status()["state"] == "failed"
-                   or job.status()["rows"] > 0 and result_rows(client) == expected_rows(kind, last))
+            nodes, state_of="cards" if turn else None, interval=0.02, check=False
+        )
+        add(
+            client,
+            "payments",
+            [
+                {
+                    "card": "a",
+                    "amount": n,
+                    "shops": '["x", null]',
+                    "at": str(BEGIN + datetime.timedelta(seconds=n)),
+                }
+                for n in range(3 * turn + 1, 3 * turn + 4)
+            ],
+        )
+        wait_until(
+            lambda job=job, last=3 * turn + 3: (
+                job.status()["state"] == "failed"
+                or job.status()["rows"] > 0
+                and result_rows(client) == expected_rows(kind, last)
+            )
+        )
         assert job.status()["state"] != "failed", (EDITS[turn - 1], job.status()["error"])
 
 
@@ -67,13 +98,16 @@ def submit_sql(cluster, directory, query, *options):
 
 
 def totals(view="totals", key="k", value="sum(n)", more=""):
-    return (f"CREATE VIEW {view} AS SELECT {key} AS id, {value} AS total FROM t GROUP BY ALL;"
-            f"CREATE MATERIALIZED VIEW out WITH (connector = 'keys', value = 'total') "
-            f"AS FROM {view};{more}")
+    return (
+        f"CREATE VIEW {view} AS SELECT {key} AS id, {value} AS total FROM t GROUP BY ALL;"
+        f"CREATE MATERIALIZED VIEW out WITH (connector = 'keys', value = 'total') "
+        f"AS FROM {view};{more}"
+    )
 
 
 def test_an_edit_that_would_lose_state_is_refused(tmp_path, cluster, client, workers):
     """The state is large enough to be in a file, which the submitter does not read."""
+
     def send(total):
         add(client, "t", [{"k": 0, "n": 1, "m": 0}])
         wait_until(lambda: client.get("out:0") == str(total))
@@ -83,8 +117,11 @@ def test_an_edit_that_would_lose_state_is_refused(tmp_path, cluster, client, wor
     send(2)
     http = cluster.running()[0].client()
     wait_until(lambda: "place" in http.get("/v1/jobs/sums/state").json())
-    for query, reason in [(totals(key="m"), "has changed"), (totals(value="max(n)"), "has changed"),
-                          (totals(view="other"), "was removed or renamed")]:
+    for query, reason in [
+        (totals(key="m"), "has changed"),
+        (totals(value="max(n)"), "has changed"),
+        (totals(view="other"), "was removed or renamed"),
+    ]:
         done = submit_sql(cluster, tmp_path, query, "--from", "sums")
         assert done.returncode == 1 and f"the step totals {reason}" in done.stderr, done.stderr
         assert "--drop-state totals" in done.stderr
@@ -102,8 +139,9 @@ def test_an_edit_that_would_lose_state_is_refused(tmp_path, cluster, client, wor
     assert quorate(cluster, "resume", "sums").returncode == 0
     send(4)
 
-    done = submit_sql(cluster, tmp_path, totals(value="2 * count(*)"), "--from", "sums",
-                      "--drop-state", "totals")
+    done = submit_sql(
+        cluster, tmp_path, totals(value="2 * count(*)"), "--from", "sums", "--drop-state", "totals"
+    )
     assert done.returncode == 0, done.stderr
     send(2)
 
@@ -113,35 +151,89 @@ KEY, TABLE = "computes its key differently", "holds results of a fixed table tha
 KEYED = "(SELECT $ AS g, * FROM e)"
 MEANINGS = {
     "alias": (f"SELECT g, count(*) FROM {KEYED} GROUP BY g", "k", "n", KEY),
-    "swapped": ("SELECT g, h, count(*) FROM (SELECT $ FROM e) GROUP BY g, h",
-                "k AS g, n AS h", "n AS g, k AS h", KEY),
-    "lambdas": (f"SELECT g, count(*) FROM {KEYED} GROUP BY g",
-                "list_apply([k], lambda x: x + 1)", "list_apply([k], lambda x: x + 2)", KEY),
-    "branch": ("SELECT g, count(*) FROM (SELECT k AS g FROM e UNION ALL SELECT $ FROM t) "
-               "GROUP BY g", "k", "n", KEY),
+    "swapped": (
+        "SELECT g, h, count(*) FROM (SELECT $ FROM e) GROUP BY g, h",
+        "k AS g, n AS h",
+        "n AS g, k AS h",
+        KEY,
+    ),
+    "lambdas": (
+        f"SELECT g, count(*) FROM {KEYED} GROUP BY g",
+        "list_apply([k], lambda x: x + 1)",
+        "list_apply([k], lambda x: x + 2)",
+        KEY,
+    ),
+    "branch": (
+        "SELECT g, count(*) FROM (SELECT k AS g FROM e UNION ALL SELECT $ FROM t) GROUP BY g",
+        "k",
+        "n",
+        KEY,
+    ),
     "joined": (f"SELECT g FROM {KEYED} JOIN t ON g = t.k", "k", "n", KEY),
     "outer_joined": (f"SELECT g, t.m FROM {KEYED} LEFT JOIN t ON g = t.k", "k", "n", KEY),
-    "sessions": (f"WITH a AS {KEYED} SELECT g, window_end, count(*) "
-                 "FROM session(a, seen, INTERVAL 1 SECOND, g) GROUP BY ALL", "k", "n", KEY),
+    "sessions": (
+        f"WITH a AS {KEYED} SELECT g, window_end, count(*) "
+        "FROM session(a, seen, INTERVAL 1 SECOND, g) GROUP BY ALL",
+        "k",
+        "n",
+        KEY,
+    ),
     "distincts": (f"SELECT DISTINCT g FROM {KEYED}", "k", "n", KEY),
-    "ranks": (f"SELECT row_number() OVER (PARTITION BY g ORDER BY seen) FROM {KEYED}", "k + 1",
-              "k + 2", KEY),
-    "looked_up": ("SELECT region, count(*) FROM e JOIN shops ON e.$ = shops.k GROUP BY region",
-                  "k", "n", KEY),
-    "banded": ("SELECT r, count(*) FROM e JOIN (VALUES (1, 2)) f(k, r) ON e.$ < f.k GROUP BY r",
-               "k", "n", KEY),
-    "scalar": (f"SELECT g, count(*) FROM {KEYED} GROUP BY g".replace(
-        "$", "(SELECT max(region) FROM shops WHERE shops.k = e.$)"), "k", "n", KEY),
-    "member": ("SELECT g, count(*) FROM (SELECT $ IN (SELECT k FROM shops) AS g FROM e) GROUP BY g",
-               "k", "n", KEY),
+    "ranks": (
+        f"SELECT row_number() OVER (PARTITION BY g ORDER BY seen) FROM {KEYED}",
+        "k + 1",
+        "k + 2",
+        KEY,
+    ),
+    "looked_up": (
+        "SELECT region, count(*) FROM e JOIN shops ON e.$ = shops.k GROUP BY region",
+        "k",
+        "n",
+        KEY,
+    ),
+    "banded": (
+        "SELECT r, count(*) FROM e JOIN (VALUES (1, 2)) f(k, r) ON e.$ < f.k GROUP BY r",
+        "k",
+        "n",
+        KEY,
+    ),
+    "scalar": (
+        f"SELECT g, count(*) FROM {KEYED} GROUP BY g".replace(
+            "$", "(SELECT max(region) FROM shops WHERE shops.k = e.$)"
+        ),
+        "k",
+        "n",
+        KEY,
+    ),
+    "member": (
+        "SELECT g, count(*) FROM (SELECT $ IN (SELECT k FROM shops) AS g FROM e) GROUP BY g",
+        "k",
+        "n",
+        KEY,
+    ),
     "unnested": ("SELECT g, count(*) FROM e, unnest([k, $]) u(g) GROUP BY g", "1", "2", KEY),
     "ranged": ("SELECT g, count(*) FROM e, range($) u(g) GROUP BY g", "k", "n", KEY),
-    "limited": ("SELECT count(s) FROM (SELECT k, max(n) AS s FROM e GROUP BY k) JOIN "
-                "(FROM range(3) f(k) ORDER BY k $ LIMIT 1) USING (k)", "ASC", "DESC", TABLE),
-    "listed": ("SELECT r, sum(s) FROM (SELECT k, sum(n) AS s FROM e GROUP BY k) "
-               "JOIN (VALUES (1, $)) f(k, r) USING (k) GROUP BY r", "1", "2", TABLE),
-    "fixed_side": ("SELECT r, n FROM (VALUES (1, $)) f(k, r) LEFT JOIN e USING (k)", "1", "2",
-                   TABLE)}
+    "limited": (
+        "SELECT count(s) FROM (SELECT k, max(n) AS s FROM e GROUP BY k) JOIN "
+        "(FROM range(3) f(k) ORDER BY k $ LIMIT 1) USING (k)",
+        "ASC",
+        "DESC",
+        TABLE,
+    ),
+    "listed": (
+        "SELECT r, sum(s) FROM (SELECT k, sum(n) AS s FROM e GROUP BY k) "
+        "JOIN (VALUES (1, $)) f(k, r) USING (k) GROUP BY r",
+        "1",
+        "2",
+        TABLE,
+    ),
+    "fixed_side": (
+        "SELECT r, n FROM (VALUES (1, $)) f(k, r) LEFT JOIN e USING (k)",
+        "1",
+        "2",
+        TABLE,
+    ),
+}
 DEFINITIONS = """
 CREATE FUNCTION f(k BIGINT) RETURNS BIGINT LANGUAGE python AS $$f = lambda k: k % 20$$;
 CREATE MACRO slot(k, n) AS k % 40;
@@ -164,23 +256,38 @@ def test_an_edit_that_changes_what_state_means_is_refused(tmp_path, cluster, cli
     def script(is_edited):
         text = DEFINITIONS + "".join(
             f"CREATE VIEW {view} AS {query.replace('$', texts[is_edited])};\n"
-            for view, (query, *texts) in MEANINGS.items())
-        text += "".join(f"CREATE MATERIALIZED VIEW {view}_out WITH (connector = 'stream') "
-                        f"AS FROM {view};\n" for view in reasons)
+            for view, (query, *texts) in MEANINGS.items()
+        )
+        text += "".join(
+            f"CREATE MATERIALIZED VIEW {view}_out WITH (connector = 'stream') AS FROM {view};\n"
+            for view in reasons
+        )
         text += "INSERT INTO shops VALUES (1, 'north');"
-        return text.replace("k % ", "n % ").replace("k: n", "k: -k").replace(
-            "north", "south") if is_edited else text
+        return (
+            text.replace("k % ", "n % ").replace("k: n", "k: -k").replace("north", "south")
+            if is_edited
+            else text
+        )
 
-    reasons = {"computed": KEY, "called": KEY, "viewed": KEY, "regions": TABLE,
-               "expanded": KEY, "derived": KEY,
-               **{view: case[-1] for view, case in MEANINGS.items()}}
+    reasons = {
+        "computed": KEY,
+        "called": KEY,
+        "viewed": KEY,
+        "regions": TABLE,
+        "expanded": KEY,
+        "derived": KEY,
+        **{view: case[-1] for view, case in MEANINGS.items()},
+    }
     assert submit_sql(cluster, tmp_path, script(False)).returncode == 0
     add(client, "e", [{"k": 1, "n": 1, "seen": str(BEGIN)}])
     wait_until(lambda: (seen := status(cluster, "sums"))["rows"] or seen.get("error"))
     assert not status(cluster, "sums").get("error")
     done = submit_sql(cluster, tmp_path, script(True), "--from", "sums")
-    assert not [view for view, reason in reasons.items()
-                if not re.search(f"step {view}(_out)? {reason}", done.stderr)], done.stderr
+    assert not [
+        view
+        for view, reason in reasons.items()
+        if not re.search(f"step {view}(_out)? {reason}", done.stderr)
+    ], done.stderr
     assert quorate(cluster, "cancel", "sums").returncode == 0
     done = submit_sql(cluster, tmp_path, "-- a comment\n" + script(False), "--from", "sums")
     assert done.returncode == 0, done.stderr
@@ -203,22 +310,38 @@ def test_a_harmless_rewrite_of_a_key_keeps_the_state(tmp_path, cluster, client, 
 def test_the_older_rows_of_a_new_source_are_late(cluster, client, workers, kind, parallel):
     def submit(sources, more="", **options):
         job = streams.Job("cards")
-        rows, *others = (job.source(name, {"card": str, "amount": int, "at": datetime.datetime},
-                                    time="at", connector="stream") for name in sources)
+        rows, *others = (
+            job.source(
+                name,
+                {"card": str, "amount": int, "at": datetime.datetime},
+                time="at",
+                connector="stream",
+            )
+            for name in sources
+        )
         keyed = (rows.union(*others) if others else rows).key_by("card")
-        rows = (keyed.process(lambda row, _: [row]) if kind == "process"
-                else keyed.window(streams.tumble(5)).aggregate(n=streams.count()))
+        rows = (
+            keyed.process(lambda row, _: [row])
+            if kind == "process"
+            else keyed.window(streams.tumble(5)).aggregate(n=streams.count())
+        )
         rows.sink("out", connector="stream")
         submitted.submit(job.sql() + more, interval=0.02, parallel=parallel, **options)
 
     for source, times in (("a", range(11)), ("b", range(5, 13))):
-        add(client, source, [{"card": "x", "at": str(BEGIN + datetime.timedelta(seconds=n))}
-                             for n in times])
+        add(
+            client,
+            source,
+            [{"card": "x", "at": str(BEGIN + datetime.timedelta(seconds=n))} for n in times],
+        )
     with streams.SubmittedJob("cards", f"127.0.0.1:{cluster.running()[0].http}") as submitted:
         submit("a")
         wait_until(lambda: client.xlen("out") == (10 if kind == "process" else 2))
-        submit("ab", "CREATE MATERIALIZED VIEW late WITH (connector = 'stream') AS FROM b_late;",
-               state_of="cards")
+        submit(
+            "ab",
+            "CREATE MATERIALIZED VIEW late WITH (connector = 'stream') AS FROM b_late;",
+            state_of="cards",
+        )
         wait_until(lambda: submitted.status()["rows"] == 19 and client.xlen("late") == 5)
         assert submitted.status()["late"] == 5
 
@@ -238,13 +361,16 @@ def key(row, first=operator.itemgetter(0), *, width=3):
 print(source_of(key)[1])""")
     for seed, python in enumerate([sys.executable] * 2 + os.getenv("QUORATE_PYTHONS", "").split()):
         assert "7952b3bc470a\n" == subprocess.check_output(
-            [python, tmp_path / "job.py"], text=True,
-            env={"PYTHONPATH": str(ROOT / "clients/python"), "PYTHONHASHSEED": str(seed)})
+            [python, tmp_path / "job.py"],
+            text=True,
+            env={"PYTHONPATH": str(ROOT / "clients/python"), "PYTHONHASHSEED": str(seed)},
+        )
 
 
 def test_the_fingerprint_of_a_method_depends_on_its_object():
     def fingerprint(method):
         return source_of(lambda row: method(row["url"]))[1]
+
     methods = [re.compile("a").search, re.compile("b").search, {"a": 1}.get, {"a": 2}.get]
     assert len(set(map(fingerprint, methods * 2))) == len(methods)
 
@@ -259,10 +385,22 @@ def test_submit_status_and_cancel_say_what_is_in_the_way(tmp_path, cluster, clie
     for command in "status", "cancel":
         done = quorate(cluster, command, "sums")
         assert done.returncode == 1 and "try --pool far" in done.stderr
-    for options, hint in [((), "not completed a checkpoint"),
-                          (("--savepoint", "7"), "no such savepoint")]:
-        done = submit_sql(cluster, tmp_path, totals(), "--pool", "far", "--from", "sums", *options,
-                          "--name", "next")
+    for options, hint in [
+        ((), "not completed a checkpoint"),
+        (("--savepoint", "7"), "no such savepoint"),
+    ]:
+        done = submit_sql(
+            cluster,
+            tmp_path,
+            totals(),
+            "--pool",
+            "far",
+            "--from",
+            "sums",
+            *options,
+            "--name",
+            "next",
+        )
         assert done.returncode == 1 and hint in done.stderr
     for command in "cancel", "delete":
         assert quorate(cluster, command, "sums", "--pool", "far").returncode == 0
@@ -271,11 +409,13 @@ def test_submit_status_and_cancel_say_what_is_in_the_way(tmp_path, cluster, clie
 @pytest.mark.parametrize("job", ["release-0.3.0", "release-0.2.0"])
 def test_a_job_resumes_from_a_checkpoint_of_an_earlier_release(tmp_path, job):
     """A cluster of the previous release may hold older checkpoints, such as savepoints."""
+
     def results_of(folder, *options):
         script = (folder / "job.sql").read_text().replace("second = 40", "second = 100000")
         (folder / "job.sql").write_text(script)
         subprocess.run([ENGINE, "run", *options, "job.sql"], cwd=folder, check=True, timeout=120)
         return sorted(json.dumps(json.loads(line)) for line in (folder / "out.json").open())
+
     saved = pathlib.Path(__file__).with_name(job)
     resumed, fresh = (shutil.copytree(saved, tmp_path / name) for name in ("resumed", "fresh"))
     assert results_of(resumed, "--checkpoints", "state") == results_of(fresh)
@@ -285,12 +425,22 @@ def test_a_job_resumes_from_a_checkpoint_of_an_earlier_release(tmp_path, job):
 @pytest.mark.parametrize("job", ["release-0.3.0-joins", "release-0.2.0-joins"])
 def test_a_checkpoint_with_an_old_plan_of_joins_is_refused_before_any_write(tmp_path, job):
     def files():
-        return {path: path.read_bytes() for path in folder.rglob("*")
-                if path.is_file() and path.name != "lock"}
+        return {
+            path: path.read_bytes()
+            for path in folder.rglob("*")
+            if path.is_file() and path.name != "lock"
+        }
 
     def run(*options):
-        return subprocess.run([ENGINE, "run", "--checkpoints", "state", *options, "job.sql"],
-                              cwd=folder, capture_output=True, text=True, timeout=120, check=False)
+        return subprocess.run(
+            [ENGINE, "run", "--checkpoints", "state", *options, "job.sql"],
+            cwd=folder,
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=False,
+        )
+
     folder = shutil.copytree(pathlib.Path(__file__).with_name(job), tmp_path / "job")
     script = folder / "job.sql"
     script.write_text(script.read_text().replace("second = 40", "second = 100000"))
@@ -305,17 +455,21 @@ def test_a_checkpoint_with_an_old_plan_of_joins_is_refused_before_any_write(tmp_
 @pytest.mark.parametrize("queries, is_portable", [(1, True), (3, False)])
 def test_only_keyed_state_loads_with_another_duckdb(tmp_path, queries, is_portable):
     saved = pathlib.Path(__file__).with_name("release-0.3.0") / "job.sql"
-    script = "INSERT".join(saved.read_text().split("INSERT")[:queries + 1])
+    script = "INSERT".join(saved.read_text().split("INSERT")[: queries + 1])
     command = [ENGINE, "run", "--checkpoints", "state", "job.sql"]
     out = tmp_path / "out.json"
     (tmp_path / "job.sql").write_text(script)
     with subprocess.Popen(command, cwd=tmp_path) as job:
-        wait_until(lambda: any(int(one.name.split("-")[1].split(".")[0]) > 4
-                               for one in tmp_path.glob("state/checkpoint-*")))
+        wait_until(
+            lambda: any(
+                int(one.name.split("-")[1].split(".")[0]) > 4
+                for one in tmp_path.glob("state/checkpoint-*")
+            )
+        )
         job.kill()
     for path in tmp_path.glob("state/checkpoint-*"):
         body = path.read_bytes()[4:]
-        body = body[:2] + body[2:2 + body[1]].upper() + body[2 + body[1]:]  # DuckDB's version
+        body = body[:2] + body[2 : 2 + body[1]].upper() + body[2 + body[1] :]  # DuckDB's version
         path.write_bytes(crc32c(body) + body)
     (tmp_path / "job.sql").write_text(script.replace("second = 40", "second = 100000"))
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares examples/kafka_examples.py with plain Python, in the engine and in a real Flink."""
+
 import collections
 import datetime
 import json
@@ -48,7 +49,7 @@ def results(site, name, inputs, output):
     found = site.broker.read(output)
     with job.submit(site.node, runner=site.runner, program=BINARY) as submitted:
         submitted.wait(WITHIN)
-    assert collections.Counter(site.broker.read(output)[len(found):]) == collections.Counter(found)
+    assert collections.Counter(site.broker.read(output)[len(found) :]) == collections.Counter(found)
     return found
 
 
@@ -77,36 +78,51 @@ def test_the_simple_pipeline_copies_each_message(site):
 def test_the_word_count_finds_the_frequent_words_of_each_window(site):
     words = ["Tea,", "tea,", '"cake"', "Früh", "{", *map(str, range(40))]
     lines = [(time, " ".join(CHANCE.choices(words, k=time % 4))) for time in times(2000, 50)]
-    counts = collections.Counter((word.lower(), time // 10_000 * 10_000)
-                                 for time, line in lines for word in line.split())
-    inputs = {"input-text": [{"value": line.encode(), "timestamp_ms": time}
-                             for time, line in lines]}
+    counts = collections.Counter(
+        (word.lower(), time // 10_000 * 10_000) for time, line in lines for word in line.split()
+    )
+    inputs = {
+        "input-text": [{"value": line.encode(), "timestamp_ms": time} for time, line in lines]
+    }
     found = rows_of(results(site, "word_count", inputs, "word-count-output"))
-    assert found == sorted((word, text_of(begin), text_of(begin + 10_000), n)
-                           for (word, begin), n in counts.items() if n > 5)
+    assert found == sorted(
+        (word, text_of(begin), text_of(begin + 10_000), n)
+        for (word, begin), n in counts.items()
+        if n > 5
+    )
     assert 0 < len(found) < len(counts)
 
 
 @pytest.mark.soak
 def test_the_windowed_aggregation_averages_each_sliding_window(site):
-    events = [{"sensor_id": f"s{CHANCE.randrange(5)}", "temperature": CHANCE.randrange(160) / 4,
-               "timestamp": time} for time in times(2000, 100)]
+    events = [
+        {
+            "sensor_id": f"s{CHANCE.randrange(5)}",
+            "temperature": CHANCE.randrange(160) / 4,
+            "timestamp": time,
+        }
+        for time in times(2000, 100)
+    ]
     windows = collections.defaultdict(list)
     for event in events:
         for back in range(3):
             begin = (event["timestamp"] // 10_000 - back) * 10_000
             windows[event["sensor_id"], begin].append(event["temperature"])
-    found = results(site, "windowed_aggregation", {"sensor-data": as_messages(events)},
-                    "sensor-aggregates")
+    found = results(
+        site, "windowed_aggregation", {"sensor-data": as_messages(events)}, "sensor-aggregates"
+    )
     assert rows_of(found) == sorted(
         (sensor, text_of(begin), text_of(begin + 30_000), statistics.fmean(values), len(values))
-        for (sensor, begin), values in windows.items())
+        for (sensor, begin), values in windows.items()
+    )
 
 
 @pytest.mark.soak
 def test_the_deduplication_remembers_the_last_ids_of_each_user(site):
-    events = [{"user_id": f"u{n % 2}", "event_id": CHANCE.randrange(15_000), "more": {"n": n}}
-              for n in range(60_000)]
+    events = [
+        {"user_id": f"u{n % 2}", "event_id": CHANCE.randrange(15_000), "more": {"n": n}}
+        for n in range(60_000)
+    ]
     recent, expected = collections.defaultdict(dict), []
     for event in events:
         if event["event_id"] not in (ids := recent[event["user_id"]]):
@@ -114,18 +130,23 @@ def test_the_deduplication_remembers_the_last_ids_of_each_user(site):
             ids[event["event_id"]] = True
             if len(ids) > kafka_examples.REMEMBERED_IDS:
                 del ids[next(iter(ids))]
-    found = results(site, "stateful_deduplication",
-                    {"user-events": as_messages(events)}, "unique-events")
+    found = results(
+        site, "stateful_deduplication", {"user-events": as_messages(events)}, "unique-events"
+    )
     assert [json.loads(value) for _, value in found] == expected
 
 
 @pytest.mark.soak
 def test_the_stream_join_pairs_clicks_with_impressions(site):
-    clicks = [{"user_id": f"u{n}", "ad_id": f"a{CHANCE.randrange(50)}", "timestamp": time}
-              for n, time in enumerate(times(500, 4000))]
+    clicks = [
+        {"user_id": f"u{n}", "ad_id": f"a{CHANCE.randrange(50)}", "timestamp": time}
+        for n, time in enumerate(times(500, 4000))
+    ]
     shown = [{"ad_id": f"a{CHANCE.randrange(50)}", "timestamp": time} for time in times(2000, 1000)]
     inputs = {"ad-clicks": as_messages(clicks), "ad-impressions": as_messages(shown)}
     assert rows_of(results(site, "stream_join", inputs, "click-attribution")) == sorted(
         (*click.values(), one["timestamp"], click["timestamp"] - one["timestamp"])
-        for click in clicks for one in shown
-        if click["ad_id"] == one["ad_id"] and abs(click["timestamp"] - one["timestamp"]) <= 300_000)
+        for click in clicks
+        for one in shown
+        if click["ad_id"] == one["ad_id"] and abs(click["timestamp"] - one["timestamp"]) <= 300_000
+    )

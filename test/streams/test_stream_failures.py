@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Stream jobs with full sinks, suspended workers and lost files."""
+
 import datetime
 import pathlib
 import signal
@@ -10,8 +11,20 @@ import pytest
 import redis
 
 from cluster import BINARY, Cluster
-from stream_cluster import (QUERY, SOURCE, TABLES, Workers, processes_of, produce, quorate, send,
-                            status, submit, undisturbed, wait_for)
+from stream_cluster import (
+    QUERY,
+    SOURCE,
+    TABLES,
+    Workers,
+    processes_of,
+    produce,
+    quorate,
+    send,
+    status,
+    submit,
+    undisturbed,
+    wait_for,
+)
 from stream_engine import NEEDS_ENGINE
 from waiting import wait_until
 
@@ -33,11 +46,18 @@ def test_a_full_keyspace_applies_backpressure_to_a_job(tmp_path, directory, keep
         http = f"127.0.0.1:{cluster.running()[0].http}"
         change = [BINARY, "keyspace", "configure", "default", "--node", http, "--keys-max"]
         subprocess.run([*change, "20"], check=True, timeout=60)
-        submit(cluster, tmp_path, "numbers", """
+        submit(
+            cluster,
+            tmp_path,
+            "numbers",
+            """
             CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n',
                                                   rows = 100);
             CREATE TABLE out (n BIGINT) WITH (connector = 'keys');
-            INSERT INTO out SELECT n FROM numbers;""", "--failures-max", "1")
+            INSERT INTO out SELECT n FROM numbers;""",
+            "--failures-max",
+            "1",
+        )
         seen = wait_until(lambda: (now := status(cluster, "numbers")).get("error") and now)
         assert "quota" in seen["error"] and "table out" in seen["error"], seen
         time.sleep(seconds)  # 12 s is enough for several retries
@@ -57,25 +77,36 @@ def test_jobs_start_although_the_seed_node_of_their_worker_is_down(tmp_path, dir
         workers.nodes = f"127.0.0.1:{given.resp}"
         workers.start()
         for name in ("before", "after"):
-            submit(cluster, tmp_path, name, f"""
+            submit(
+                cluster,
+                tmp_path,
+                name,
+                f"""
                 CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n',
                                                       rows = 10);
                 CREATE TABLE {name} (n BIGINT) WITH (connector = 'keys');
-                INSERT INTO {name} SELECT n FROM numbers;""")
+                INSERT INTO {name} SELECT n FROM numbers;""",
+            )
             wait_for(cluster, name, "finished")
             given.kill()
         keep(cluster)
 
 
 def test_a_stale_job_process_cannot_corrupt_the_output_file_of_its_successor(
-        tmp_path, directory, keep):
+    tmp_path, directory, keep
+):
     events = 20_000
     hot, _ = undisturbed(tmp_path, events)
     expected = sorted((tmp_path / "hot.json").read_text().splitlines())
     assert len(expected) == len(hot)
-    script = SOURCE.format(events=events, rate=2000) + TABLES.replace(
-        "WITH (connector = 'keys', key = '''hot:'' || ended || '':'' || auction', value = 'n')",
-        f"WITH (connector = 'file', path = '{tmp_path}/out.json')") + QUERY
+    script = (
+        SOURCE.format(events=events, rate=2000)
+        + TABLES.replace(
+            "WITH (connector = 'keys', key = '''hot:'' || ended || '':'' || auction', value = 'n')",
+            f"WITH (connector = 'file', path = '{tmp_path}/out.json')",
+        )
+        + QUERY
+    )
     assert "out.json" in script
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
@@ -123,9 +154,12 @@ def test_clusters_that_share_a_checkpoint_folder_keep_separate_files(tmp_path, d
     """Both clusters have a job with the same name, and need its files for a restart."""
     place = tmp_path / "checkpoints"
     (tmp_path / "other").mkdir()
-    with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers, \
-            Cluster(tmp_path / "cluster", count=1) as other, \
-            Workers(other.start(), tmp_path / "other") as others:
+    with (
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+        Cluster(tmp_path / "cluster", count=1) as other,
+        Workers(other.start(), tmp_path / "other") as others,
+    ):
         for one, its in ((cluster, workers), (other, others)):
             its.start("--checkpoints", str(place))
             submit(one, tmp_path, "many", MANY)
@@ -193,20 +227,24 @@ CREATE TABLE counts (ended BIGINT, n BIGINT)
   WITH (connector = 'keys', key = '''count:'' || ended', value = 'n');
 INSERT INTO counts SELECT epoch(window_end)::BIGINT, count(*)
   FROM tumble(clicks, seen, INTERVAL 10 SECOND) GROUP BY window_end;"""
-START = datetime.datetime(2026, 1, 1, tzinfo=datetime.timezone.utc)
+START = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)
 
 
 def clicks(begin, end):
     """Returns fifty clicks per second of event time."""
-    return [{"seen": (START + datetime.timedelta(milliseconds=20 * number)).strftime("%F %T.%f")}
-            for number in range(begin, end)]
+    return [
+        {"seen": (START + datetime.timedelta(milliseconds=20 * number)).strftime("%F %T.%f")}
+        for number in range(begin, end)
+    ]
 
 
 def expect_all_counted(client, count):
     wait_until(lambda: client.execute_command("QUEUE.INFO", "clicks")["waiting"] == 0)
     produce(client, "clicks", clicks(count * 10, count * 10 + 1))  # closes all windows
-    expected = {f"count:{int(START.timestamp()) + 10 * window}": "500"
-                for window in range(1, count // 500 + 1)}
+    expected = {
+        f"count:{int(START.timestamp()) + 10 * window}": "500"
+        for window in range(1, count // 500 + 1)
+    }
     wait_until(lambda: len(client.keys("count:*")) >= len(expected))
     assert {key: client.get(key) for key in client.keys("count:*")} == expected
 
@@ -217,11 +255,14 @@ def wait_until_taken(client, count):
 
 @pytest.mark.parametrize("partitions", [pytest.param(1, marks=pytest.mark.soak), 2])
 def test_a_stale_job_process_cannot_consume_the_messages_of_its_successor(
-        tmp_path, directory, keep, partitions):
+    tmp_path, directory, keep, partitions
+):
     """Such messages would be redelivered to the next attempt after their windows have closed."""
-    with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers, \
-            redis.Redis(port=cluster.running()[0].resp, protocol=3,
-                        decode_responses=True) as client:
+    with (
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+        redis.Redis(port=cluster.running()[0].resp, protocol=3, decode_responses=True) as client,
+    ):
         workers.start()
         submit(cluster, tmp_path, "clicks", CLICKS, "--interval", "8s")
         wait_until(lambda: status(cluster, "clicks")["state"] == "running")
@@ -244,9 +285,11 @@ def test_a_stale_job_process_cannot_consume_the_messages_of_its_successor(
 
 
 def test_a_resubmitted_job_waits_for_messages_leased_by_its_predecessor(tmp_path, directory, keep):
-    with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers, \
-            redis.Redis(port=cluster.running()[0].resp, protocol=3,
-                        decode_responses=True) as client:
+    with (
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+        redis.Redis(port=cluster.running()[0].resp, protocol=3, decode_responses=True) as client,
+    ):
         workers.start()
         submit(cluster, tmp_path, "clicks", CLICKS, "--interval", "60s")
         produce(client, "clicks", clicks(0, 500))

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """In a real Apache Flink, a job neither loses input nor stands still without saying so."""
+
 import datetime
 import os
 import signal
@@ -89,8 +90,9 @@ def test_a_job_fails_if_its_input_is_gone(site, cause):
 
 
 def test_an_exception_in_a_function_fails_the_job_at_once(site):
-    topic = start(site, {"id": int}, lambda rows: rows.map(lambda row: {"id": 1 // row["id"]}),
-                  ids(0, 1))
+    topic = start(
+        site, {"id": int}, lambda rows: rows.map(lambda row: {"id": 1 // row["id"]}), ids(0, 1)
+    )
     seen = failure_of(site, topic)
     assert "ZeroDivisionError" in seen["error"] and seen["failures"] == 1
     job = "/jobs/" + seen["url"].split("/")[-2]
@@ -124,9 +126,14 @@ def test_status_names_the_partition_that_holds_event_time_back(site):
 def test_an_event_from_the_future_does_not_make_the_others_late(site):
     def events(ahead):
         return [{"id": ahead, "at": int(time.time() + ahead) * 1000}] * 2
-    topic = start(site, {"id": int, "at": datetime.datetime},
-                  lambda rows: rows.key_by("id").process(lambda row, _: [row]),
-                  events(-30) + events(3600) + events(-20), **TIMED)
+
+    topic = start(
+        site,
+        {"id": int, "at": datetime.datetime},
+        lambda rows: rows.key_by("id").process(lambda row, _: [row]),
+        events(-30) + events(3600) + events(-20),
+        **TIMED,
+    )
     wait_for_rows(site, topic, 2)
     site.send(topic, events(-10) + events(0))
     wait_for_rows(site, topic, 6)
@@ -136,6 +143,7 @@ def test_an_event_from_the_future_does_not_make_the_others_late(site):
 
 def test_a_total_starts_empty_if_its_key_function_has_changed(site):
     """Only the code of a function changes, so Flink itself would restore the total."""
+
     def totals(key):
         return lambda rows: rows.key_by(key).aggregate(n=streams.count(), name="totals")
 
@@ -144,14 +152,24 @@ def test_a_total_starts_empty_if_its_key_function_has_changed(site):
         assert site.wait(topic, lambda: len(site.broker.read(f"{topic}_out")) > seen)
         assert row in site.rows(f"{topic}_out")
         return len(site.broker.read(f"{topic}_out"))
+
     columns = {"user": str, "shop": str}
     topic = start(site, columns, totals(lambda row: row["user"]), [{"user": "7", "shop": "1"}] * 2)
     site.wait(topic, lambda: site.rows(f"{topic}_out") == {("7", 2): 1})
     site.cancel(topic)
     seen = len(site.broker.read(f"{topic}_out"))
-    submit(site.cluster, site.directory, topic,
-           script_of(site, topic, columns, totals(lambda row: row["shop"])), "--from", topic,
-           "--runner", site.runner, "--drop-state", "totals")
+    submit(
+        site.cluster,
+        site.directory,
+        topic,
+        script_of(site, topic, columns, totals(lambda row: row["shop"])),
+        "--from",
+        topic,
+        "--runner",
+        site.runner,
+        "--drop-state",
+        "totals",
+    )
     seen = send_and_expect(("7", 1))
     site.cancel(topic)
     assert quorate(site.cluster, "resume", topic).returncode == 0

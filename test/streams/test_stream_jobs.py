@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Operations on stream jobs: rescaling, changing, monitoring, and running them on Flink."""
+
 import collections
 import datetime
 import json
@@ -18,8 +19,21 @@ from minio_server import Minio
 from quorate import TimedOut
 from quorate.streams import SubmittedJob
 from s3_store import Store
-from stream_cluster import (QUERY, SOURCE, TABLES, Workers, accept_tables, kill_one, produce,
-                            quorate, read_results, status, submit, undisturbed, wait_for)
+from stream_cluster import (
+    QUERY,
+    SOURCE,
+    TABLES,
+    Workers,
+    accept_tables,
+    kill_one,
+    produce,
+    quorate,
+    read_results,
+    status,
+    submit,
+    undisturbed,
+    wait_for,
+)
 from stream_engine import NEEDS_ENGINE
 from waiting import wait_until
 
@@ -31,13 +45,24 @@ def test_a_job_is_rescaled_while_it_runs(tmp_path, directory, keep):
     hot, dear = undisturbed(tmp_path, events)
     with Cluster(directory) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
-        submit(cluster, tmp_path, "bids", SOURCE.format(events=events, rate=3000) + TABLES + QUERY,
-               "--parallel", "2")
+        submit(
+            cluster,
+            tmp_path,
+            "bids",
+            SOURCE.format(events=events, rate=3000) + TABLES + QUERY,
+            "--parallel",
+            "2",
+        )
         wait_until(lambda: status(cluster, "bids")["state"] == "running")
-        submit(cluster, tmp_path, "next", """
+        submit(
+            cluster,
+            tmp_path,
+            "next",
+            """
           CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 1);
           CREATE TABLE next (n BIGINT) WITH (connector = 'keys');
-          INSERT INTO next SELECT n FROM numbers;""")
+          INSERT INTO next SELECT n FROM numbers;""",
+        )
         for threads in (3, 1, 4):
             before = status(cluster, "bids").get("checkpoint", 0)
             wait_until(lambda at=before: status(cluster, "bids").get("checkpoint", 0) > at + 1)
@@ -56,8 +81,10 @@ def test_a_job_is_rescaled_while_it_runs(tmp_path, directory, keep):
 
 def test_a_job_goes_on_with_a_changed_script(tmp_path, directory, keep):
     table = "CREATE TABLE {0} (n BIGINT) WITH (connector = 'keys', key = '''{0}''', value = 'n');"
-    numbers = ("CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', "
-               "rows = 6000, rows_per_second = 1000);")
+    numbers = (
+        "CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', "
+        "rows = 6000, rows_per_second = 1000);"
+    )
     count = numbers + table.format("total") + "INSERT INTO total SELECT sum(n) FROM numbers;"
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
@@ -67,18 +94,44 @@ def test_a_job_goes_on_with_a_changed_script(tmp_path, directory, keep):
         seen = status(cluster, "sum")
         rows = seen["rows"]
         assert seen["sources"] == [{"name": "numbers", "rows": rows}]
-        done = subprocess.run([BINARY, "stream", "export", "sum", "--to", tmp_path / "state",
-                               "--cluster", workers.nodes], capture_output=True, text=True,
-                              timeout=60, check=False)
+        done = subprocess.run(
+            [
+                BINARY,
+                "stream",
+                "export",
+                "sum",
+                "--to",
+                tmp_path / "state",
+                "--cluster",
+                workers.nodes,
+            ],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
         assert done.returncode == 0, done.stderr
         (state,) = (tmp_path / "state").glob("*.parquet")
         (tmp_path / "look.sql").write_text(f"CREATE TABLE s AS FROM '{state}'; SELECT * FROM s;")
-        seen = subprocess.run([BINARY, "stream", "run", tmp_path / "look.sql"], capture_output=True,
-                              text=True, timeout=60, check=True).stdout
+        seen = subprocess.run(
+            [BINARY, "stream", "run", tmp_path / "look.sql"],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=True,
+        ).stdout
         assert str(sum(range(rows))) in seen, seen
         assert f"{sum(range(rows))}.0" not in seen, "a DOUBLE would round a large sum"
-        submit(cluster, tmp_path, "sum", count + table.format("last")
-               + "INSERT INTO last SELECT n FROM numbers WHERE n % 100 = 0;", "--from", "sum")
+        submit(
+            cluster,
+            tmp_path,
+            "sum",
+            count
+            + table.format("last")
+            + "INSERT INTO last SELECT n FROM numbers WHERE n % 100 = 0;",
+            "--from",
+            "sum",
+        )
         assert wait_until(lambda: status(cluster, "sum").get("rows")) >= rows, "it began anew"
         wait_for(cluster, "sum", "finished")
         node = cluster.running()[0]
@@ -99,15 +152,23 @@ def test_a_job_writes_all_its_rows_to_a_named_keyspace_despite_kills(tmp_path, d
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         node = cluster.running()[0]
         at = ["--node", f"127.0.0.1:{node.http}"]
-        subprocess.run([BINARY, "keyspace", "create", "orders", "--partitions", "2", *at],
-                       check=True, timeout=60)
+        subprocess.run(
+            [BINARY, "keyspace", "create", "orders", "--partitions", "2", *at],
+            check=True,
+            timeout=60,
+        )
         workers.start()
         submit(cluster, tmp_path, "squares", script.format("orders"))
         wait_until(lambda: status(cluster, "squares").get("rows"))
         kill_one(workers)
         assert wait_for(cluster, "squares", "finished")["attempt"] == 2
-        found = subprocess.run([BINARY, "kv", "get", "63", "--keyspace", "orders", *at],
-                               capture_output=True, text=True, timeout=60, check=True)
+        found = subprocess.run(
+            [BINARY, "kv", "get", "63", "--keyspace", "orders", *at],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=True,
+        )
         assert found.stdout.strip() == "3969"
         with redis.Redis(port=node.resp, decode_responses=True) as client:
             assert client.dbsize() == 0, "the default keyspace gets nothing"
@@ -156,15 +217,17 @@ def test_large_state_is_stored_in_s3(tmp_path, directory, keep):
         assert seen["attempt"] >= 3 and store.written > 4, seen
         newest = max(store.objects, key=lambda name: int(name.rsplit("/", 1)[1].split("-")[1]))
         assert all(name == newest or name.endswith("-part") for name in store.objects), (
-            "checkpoints that no other one needs are removed")
+            "checkpoints that no other one needs are removed"
+        )
         with redis.Redis(port=cluster.running()[0].resp, decode_responses=True) as client:
             assert client.get("total") == f"200000 {sum(range(200000))}"
         keep(cluster)
 
 
 @pytest.mark.soak
-def test_checkpoints_are_stored_in_minio_with_temporary_credentials(tmp_path, directory,
-                                                                    monkeypatch):
+def test_checkpoints_are_stored_in_minio_with_temporary_credentials(
+    tmp_path, directory, monkeypatch
+):
     def stored():
         listing = minio.request("GET", "/states")
         assert listing.is_success
@@ -196,11 +259,18 @@ def test_a_job_with_a_large_backlog_needs_no_checkpoint_folder(tmp_path, directo
     rows = 300_000
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
-        submit(cluster, tmp_path, "copy", f"""
+        submit(
+            cluster,
+            tmp_path,
+            "copy",
+            f"""
             CREATE TABLE numbers (n BIGINT)
               WITH (connector = 'generator', values = 'n', rows = {rows});
             CREATE TABLE copies (n BIGINT) WITH (connector = 'queue');
-            INSERT INTO copies SELECT n FROM numbers;""", "--parallel", str(threads))
+            INSERT INTO copies SELECT n FROM numbers;""",
+            "--parallel",
+            str(threads),
+        )
         seen = wait_for(cluster, "copy", "finished")
         assert seen["failures"] == 0, seen
         client = redis.Redis(port=cluster.running()[0].resp, protocol=3, decode_responses=True)
@@ -241,8 +311,18 @@ def test_a_savepoint_keeps_the_files_that_it_needs(tmp_path, directory, keep):
         assert total.startswith("150000 ") and total.endswith(" 6")
         client.delete("total")
         accept_tables(cluster)
-        submit(cluster, tmp_path, "again", script, "--from", "many", "--savepoint", savepoint,
-               "--parallel", "3")
+        submit(
+            cluster,
+            tmp_path,
+            "again",
+            script,
+            "--from",
+            "many",
+            "--savepoint",
+            savepoint,
+            "--parallel",
+            "3",
+        )
         wait_for(cluster, "again", "finished")
         assert client.get("total") == total
         keep(cluster)
@@ -250,18 +330,27 @@ def test_a_savepoint_keeps_the_files_that_it_needs(tmp_path, directory, keep):
 
 def test_submit_refuses_a_malformed_runner(tmp_path):
     (tmp_path / "pages.sql").write_text(FLINK)
-    done = subprocess.run([BINARY, "stream", "submit", tmp_path / "pages.sql", "--runner",
-                           "http://127.0.0.1:1"], capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [BINARY, "stream", "submit", tmp_path / "pages.sql", "--runner", "http://127.0.0.1:1"],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 1 and "there is no runner" in done.stderr, done.stderr
 
 
 def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, directory, keep):
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
+
         def start_over():
             accept_tables(cluster)
             quorate(cluster, "delete", "pages")
             submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
+
         workers.start()
         start_over()
         wait_until(lambda: flink.jobs and status(cluster, "pages").get("checkpoint"))
@@ -314,8 +403,15 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         assert quorate(cluster, "cancel", "pages").returncode == 0
         assert quorate(cluster, "delete", "pages").returncode == 0
 
-        submit(cluster, tmp_path, "pages", FLINK.replace("sum(", "sum(random() * "),
-               "--runner", f"flink={flink.url}", "--no-check")
+        submit(
+            cluster,
+            tmp_path,
+            "pages",
+            FLINK.replace("sum(", "sum(random() * "),
+            "--runner",
+            f"flink={flink.url}",
+            "--no-check",
+        )
         wait_until(lambda: status(cluster, "pages")["state"] == "failed")
         assert "does not support the expression" in status(cluster, "pages")["error"]
 
@@ -327,8 +423,11 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
 
 
 def test_cancel_waits_until_a_worker_has_stopped_the_job_in_flink(tmp_path, directory):
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
         runner = ("--runner", f"flink={flink.url}")
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK, *runner)
@@ -339,8 +438,11 @@ def test_cancel_waits_until_a_worker_has_stopped_the_job_in_flink(tmp_path, dire
         assert done.returncode != 0 and "waits for a worker" in done.stderr, done.stderr
         assert "--force" in done.stderr and status(cluster, "pages")["state"] == "stopping"
         assert cluster.nodes[1].client().get("/jobs/pages/status").json()["status"] == "CANCELED"
-        for words in (["delete", "pages"], ["resume", "pages"],
-                      ["submit", tmp_path / "pages.sql", "--from", "pages", *runner]):
+        for words in (
+            ["delete", "pages"],
+            ["resume", "pages"],
+            ["submit", tmp_path / "pages.sql", "--from", "pages", *runner],
+        ):
             assert "still stopping" in quorate(cluster, *words).stderr, words
         with SubmittedJob("pages", f"127.0.0.1:{cluster.nodes[1].http}") as job:
             with pytest.raises(TimedOut):
@@ -359,8 +461,11 @@ def test_cancel_waits_until_a_worker_has_stopped_the_job_in_flink(tmp_path, dire
 
 def test_cancel_prevents_a_run_that_flink_is_planning_for_a_dead_worker(tmp_path, directory):
     """Flink accepts only one job with each id."""
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
         flink.is_planning = True
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
@@ -374,15 +479,27 @@ def test_cancel_prevents_a_run_that_flink_is_planning_for_a_dead_worker(tmp_path
 
 
 def test_an_edit_in_flink_may_still_drop_state_after_its_worker_has_died(tmp_path, directory):
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
         runner = ("--runner", f"flink={flink.url}")
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK, *runner)
         wait_until(lambda: status(cluster, "pages").get("url"))
         flink.is_planning = True
-        submit(cluster, tmp_path, "pages", FLINK.replace("sum(", "max("), *runner,
-               "--from", "pages", "--drop-state", "pages")
+        submit(
+            cluster,
+            tmp_path,
+            "pages",
+            FLINK.replace("sum(", "max("),
+            *runner,
+            "--from",
+            "pages",
+            "--drop-state",
+            "pages",
+        )
         wait_until(lambda: "RUNNING" in list(flink.results.values()))
         flink.is_planning = False
         flink.jobs.append(("2", flink.settings["pipeline.name"], "RUNNING"))
@@ -393,21 +510,34 @@ def test_an_edit_in_flink_may_still_drop_state_after_its_worker_has_died(tmp_pat
 
 
 def test_cancel_stops_the_run_that_an_edit_with_an_invalid_runner_has_left(tmp_path, directory):
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         wait_until(lambda: status(cluster, "pages").get("url"))
-        assert cluster.nodes[1].client().post("/v1/jobs/pages/submit", {
-            "script": FLINK, "from": "pages", "runner": f"flink={flink.url},state=rocks"}).ok
+        assert (
+            cluster.nodes[1]
+            .client()
+            .post(
+                "/v1/jobs/pages/submit",
+                {"script": FLINK, "from": "pages", "runner": f"flink={flink.url},state=rocks"},
+            )
+            .ok
+        )
         wait_for(cluster, "pages", "failed")
         assert quorate(cluster, "cancel", "pages", "--wait", "50s").stdout == "cancelled\n"
         assert flink.jobs[0][2] == "FINISHED"
 
 
 def test_restarts_in_flink_count_as_failures_and_not_as_checkpoints(tmp_path, directory):
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         wait_until(lambda: flink.jobs)
@@ -419,43 +549,59 @@ def test_restarts_in_flink_count_as_failures_and_not_as_checkpoints(tmp_path, di
 
 
 def test_a_rescale_does_not_repeat_a_job_that_has_finished_in_flink(tmp_path, directory):
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         wait_until(lambda: status(cluster, "pages").get("url"))
         flink.finishes_before_stop, flink.rows = True, 5000
         assert quorate(cluster, "rescale", "pages", "3").returncode == 0
-        wait_until(lambda: status(cluster, "pages")["state"] in ("finished", "failed")
-                   or len(flink.jobs) > 1)
+        wait_until(
+            lambda: (
+                status(cluster, "pages")["state"] in ("finished", "failed") or len(flink.jobs) > 1
+            )
+        )
         assert (status(cluster, "pages")["state"], len(flink.jobs)) == ("finished", 1)
         assert status(cluster, "pages")["rows"] == 5000
 
 
 def test_a_worker_adopts_a_run_that_flink_was_still_planning(tmp_path, directory):
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
         flink.has_rival = True
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         wait_until(lambda: status(cluster, "pages").get("url"))
-        (job, _, _), = set(flink.jobs)
+        ((job, _, _),) = set(flink.jobs)
         assert len(job) == 32 and job in status(cluster, "pages")["url"]
 
 
 def test_a_job_in_flink_resumes_from_its_last_state(tmp_path, directory, keep):
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
+
         def restart(*words):
             job = f"{len(flink.jobs) + 1:032x}"
             assert quorate(cluster, *words).returncode == 0
             wait_until(lambda: job in status(cluster, "pages").get("url", ""))
-            return [flink.settings[name]
-                    for name in ("execution.state-recovery.path", "parallelism.default")]
+            return [
+                flink.settings[name]
+                for name in ("execution.state-recovery.path", "parallelism.default")
+            ]
 
         def failure():
             wait_until(lambda: status(cluster, "pages")["state"] == "failed")
             return status(cluster, "pages")["error"]
+
         runner = ("--runner", f"flink={flink.url},state=rocksdb")
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK, *runner)
@@ -471,13 +617,15 @@ def test_a_job_in_flink_resumes_from_its_last_state(tmp_path, directory, keep):
         flink.error = "Outer\n\tat a\nCaused by: no broker\n\tat b"
         wait_until(lambda: status(cluster, "pages").get("error", "").endswith("Flink: no broker"))
         flink.latest[flink.jobs[-1][0]] = {
-            "completed": {"id": 7, "external_path": "chk-7", "trigger_timestamp": 6}}
+            "completed": {"id": 7, "external_path": "chk-7", "trigger_timestamp": 6}
+        }
         wait_until(lambda: not status(cluster, "pages").get("error"))
         flink.end("FAILED")
         assert "no broker" in failure()
         python = "CREATE FUNCTION f() RETURNS INT LANGUAGE python AS $$ $$;"
-        submit(cluster, tmp_path, "new", python + FLINK, "--name", "pages", "--from", "pages",
-               *runner)
+        submit(
+            cluster, tmp_path, "new", python + FLINK, "--name", "pages", "--from", "pages", *runner
+        )
         assert "Python is not allowed" in failure()
         flink.version = "2.4.0"
         submit(cluster, tmp_path, "pages", FLINK, "--from", "pages", *runner)
@@ -491,16 +639,27 @@ def test_a_job_in_flink_resumes_from_its_last_state(tmp_path, directory, keep):
 
 
 def test_an_edit_that_would_lose_state_in_flink_leaves_the_run_alone(tmp_path, directory, keep):
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
         workers.start()
         submit(cluster, tmp_path, "pages", FLINK, "--runner", f"flink={flink.url}")
         wait_until(lambda: status(cluster, "pages").get("url"))
-        edit = ("submit", tmp_path / "pages.sql", "--from", "pages", "--runner",
-                f"flink={flink.url}")
+        edit = (
+            "submit",
+            tmp_path / "pages.sql",
+            "--from",
+            "pages",
+            "--runner",
+            f"flink={flink.url}",
+        )
         filtered = FLINK.replace("GROUP BY", "WHERE price > 0 GROUP BY")
-        for script, said in [(FLINK.replace("sum(", "max("), "the step pages has changed"),
-                             (filtered, "only if no query changes")]:
+        for script, said in [
+            (FLINK.replace("sum(", "max("), "the step pages has changed"),
+            (filtered, "only if no query changes"),
+        ]:
             (tmp_path / "pages.sql").write_text(script)
             done = quorate(cluster, *edit)
             assert said in done.stderr and "--drop-state pages" in done.stderr, done.stderr
@@ -524,8 +683,11 @@ def test_an_edit_that_would_lose_state_in_flink_leaves_the_run_alone(tmp_path, d
 @pytest.mark.parametrize("seconds", [1, pytest.param(15, marks=pytest.mark.soak)])
 def test_jobs_in_flink_outlive_an_outage_of_the_gateway(tmp_path, directory, keep, seconds):
     """A worker notices after ten seconds that the gateway does not respond."""
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
         for job in ("first", "second"):
             workers.start()
             submit(cluster, tmp_path, job, FLINK, "--runner", f"flink={flink.url}")
@@ -546,25 +708,41 @@ def test_jobs_in_flink_outlive_an_outage_of_the_gateway(tmp_path, directory, kee
 
 def test_a_job_is_refused_if_any_part_cannot_be_translated_for_flink(tmp_path, directory, keep):
     """test_stream_flink.py checks the results in a real Flink."""
-    refused = [("watermark =", "settings = 'a=b', watermark =", "the Kafka setting a"),
-               ("seen - INTERVAL 2 SECOND", "date_trunc(''hour'', seen)", "the watermark"),
-               ("sum(price)", "max(epoch(now()))", "the expression"),
-               ("page, window_end;", "ALL ORDER BY page;", "ORDER BY without LIMIT"),
-               ("count(*)", "ntile(2) OVER (PARTITION BY window_end ORDER BY page)",
-                "the window function"),
-               ("-- The", "SET TimeZone = 'Asia/Tokyo'; --", "the setting TimeZone"),
-               ("-- The", "CREATE TABLE t AS FROM 'x.csv'; --", "statements that use a worker's")]
-    with Gateway() as flink, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    refused = [
+        ("watermark =", "settings = 'a=b', watermark =", "the Kafka setting a"),
+        ("seen - INTERVAL 2 SECOND", "date_trunc(''hour'', seen)", "the watermark"),
+        ("sum(price)", "max(epoch(now()))", "the expression"),
+        ("page, window_end;", "ALL ORDER BY page;", "ORDER BY without LIMIT"),
+        (
+            "count(*)",
+            "ntile(2) OVER (PARTITION BY window_end ORDER BY page)",
+            "the window function",
+        ),
+        ("-- The", "SET TimeZone = 'Asia/Tokyo'; --", "the setting TimeZone"),
+        ("-- The", "CREATE TABLE t AS FROM 'x.csv'; --", "statements that use a worker's"),
+    ]
+    with (
+        Gateway() as flink,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
         runner = ("--runner", f"flink={flink.url}")
         for old, new, said in refused:
             (tmp_path / "job.sql").write_text(FLINK.replace(old, new))
             done = quorate(cluster, "submit", str(tmp_path / "job.sql"), *runner)
             assert done.returncode == 1 and f"does not support {said}" in done.stderr, done.stderr
         workers.start()
-        submit(cluster, tmp_path, "pages", FLINK.replace(
-            "watermark =", "idle = 9, state_ttl = '1 hour', watermark ="),
-               *runner, "--parallel", "8", "--failures-max", "3")
+        submit(
+            cluster,
+            tmp_path,
+            "pages",
+            FLINK.replace("watermark =", "idle = 9, state_ttl = '1 hour', watermark ="),
+            *runner,
+            "--parallel",
+            "8",
+            "--failures-max",
+            "3",
+        )
         wait_until(lambda: flink.jobs)
         statements = "\n".join(flink.statements)
         assert flink.settings["parallelism.default"] == "8"
@@ -574,8 +752,9 @@ def test_a_job_is_refused_if_any_part_cannot_be_translated_for_flink(tmp_path, d
         assert flink.settings[restarts] == "3"
         assert "'quorate'" in statements and statements.count("'scan.startup.mode'") == 1
         assert "TABLE(HOP(" in statements and "'quorate-default/pages/pages'" in statements
-        done = quorate(cluster, "submit", str(tmp_path / "pages.sql"), "--name", "other", "--from",
-                       "pages")
+        done = quorate(
+            cluster, "submit", str(tmp_path / "pages.sql"), "--name", "other", "--from", "pages"
+        )
         assert "into or out of Flink" in done.stderr
         keep(cluster)
 
@@ -583,28 +762,42 @@ def test_a_job_is_refused_if_any_part_cannot_be_translated_for_flink(tmp_path, d
 def test_an_uploaded_script_gets_a_job_id(directory):
     with Cluster(directory, count=1) as cluster:
         url = f"127.0.0.1:{cluster.start().nodes[1].http}/jobs/submit"
-        done = subprocess.run(["curl", "-sF", "job_file=@-", url], input=FLINK, capture_output=True,
-                              text=True, check=True)
+        done = subprocess.run(
+            ["curl", "-sF", "job_file=@-", url],
+            input=FLINK,
+            capture_output=True,
+            text=True,
+            check=True,
+        )
         assert status(cluster, json.loads(done.stdout)["job_id"])["script"] == FLINK
 
 
 def test_jobs_export_metrics(tmp_path, directory, keep):
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
-        submit(cluster, tmp_path, "slow",
-               SOURCE.format(events=10_000_000, rate=1000) + TABLES + QUERY)
+        submit(
+            cluster, tmp_path, "slow", SOURCE.format(events=10_000_000, rate=1000) + TABLES + QUERY
+        )
         wait_until(lambda: status(cluster, "slow").get("checkpoint", 0) > 5)
         client = cluster.nodes[1].client()
 
         def metrics():
             return client.get("/jobs/slow/metrics").json()
+
         # After a pause of the machine, the rate is higher until the job has caught up.
         wait_until(lambda: 500 < metrics()["throughput"] < 2000)
         assert metrics()["records_processed"] > 0
         text = client.get("/metrics").body.decode()
-        for name in ("rows_total", "lag_rows", "watermark_delay_seconds", "busy_ratio",
-                     "blocked_ratio", "checkpoint_duration_seconds", "checkpoint_bytes",
-                     "checkpoint_age_seconds"):
+        for name in (
+            "rows_total",
+            "lag_rows",
+            "watermark_delay_seconds",
+            "busy_ratio",
+            "blocked_ratio",
+            "checkpoint_duration_seconds",
+            "checkpoint_bytes",
+            "checkpoint_age_seconds",
+        ):
             assert f'quorate_stream_job_{name}{{name="slow",pool="default"}}' in text
         assert 'quorate_stream_job_running{name="slow",pool="default"} 1' in text
         assert quorate(cluster, "cancel", "slow").returncode == 0
@@ -616,16 +809,26 @@ def test_jobs_export_metrics(tmp_path, directory, keep):
 def test_late_rows_and_skipped_lines_are_counted_in_the_metrics(tmp_path, directory, keep):
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
-        submit(cluster, tmp_path, "counts", """
+        submit(
+            cluster,
+            tmp_path,
+            "counts",
+            """
             CREATE TABLE visits (seen TIMESTAMP)
               WITH (connector = 'queue', watermark = 'seen', on_error = 'skip');
             CREATE TABLE counts (ended TIMESTAMP, n BIGINT)
               WITH (connector = 'keys', key = 'ended', value = 'n');
             INSERT INTO counts SELECT window_end, count(*)
-              FROM tumble(visits, seen, INTERVAL 10 SECOND) GROUP BY window_end;""")
+              FROM tumble(visits, seen, INTERVAL 10 SECOND) GROUP BY window_end;""",
+        )
         client = redis.Redis(port=cluster.running()[0].resp, decode_responses=True)
-        for message in ('{"seen": "2026-01-01 00:00:01"}', '{"seen": "2026-01-01 00:00:30"}',
-                        '{"seen": "2026-01-01 00:00:02"}', "no JSON", '{"seen": "never"}'):
+        for message in (
+            '{"seen": "2026-01-01 00:00:01"}',
+            '{"seen": "2026-01-01 00:00:30"}',
+            '{"seen": "2026-01-01 00:00:02"}',
+            "no JSON",
+            '{"seen": "never"}',
+        ):
             client.execute_command("QUEUE.PRODUCE", "visits", message)
         wait_until(lambda: status(cluster, "counts").get("skipped") == 2)
         assert status(cluster, "counts")["late"] == 1
@@ -649,20 +852,26 @@ def test_late_rows_and_skipped_lines_are_counted_in_the_metrics(tmp_path, direct
 def test_a_busy_source_does_not_hold_up_a_queue_that_was_empty(tmp_path, directory, keep):
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
-        submit(cluster, tmp_path, "both", """
+        submit(
+            cluster,
+            tmp_path,
+            "both",
+            """
             CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n');
             CREATE TABLE words (word VARCHAR, seen TIMESTAMP)
               WITH (connector = 'queue', watermark = 'seen');
             CREATE TABLE seen (word VARCHAR)
               WITH (connector = 'keys', key = '''seen:'' || word', value = 'word');
             INSERT INTO seen SELECT 'many' FROM numbers WHERE n % 1000000 = 0;
-            INSERT INTO seen SELECT word FROM words;""")
+            INSERT INTO seen SELECT word FROM words;""",
+        )
         client = redis.Redis(port=cluster.running()[0].resp, decode_responses=True)
         wait_until(lambda: client.get("seen:many"))
         for word in ("one", "two"):
             time.sleep(0.5)  # let the job find the queue empty
-            client.execute_command("QUEUE.PRODUCE", "words", json.dumps(
-                {"word": word, "seen": "2026-01-01 00:00:00"}))
+            client.execute_command(
+                "QUEUE.PRODUCE", "words", json.dumps({"word": word, "seen": "2026-01-01 00:00:00"})
+            )
             wait_until(lambda at=word: client.get(f"seen:{at}"))
         keep(cluster)
 
@@ -682,7 +891,7 @@ def test_each_message_of_a_queue_counts_once(tmp_path, directory, keep):
         FROM tumble(clicks, seen, INTERVAL 10 SECOND) GROUP BY page, window_end;
       INSERT INTO numbers SELECT number FROM clicks;"""
     count = 6_000
-    start = datetime.datetime(2026, 1, 1, tzinfo=datetime.timezone.utc)
+    start = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)
 
     def row(number):
         seen = start + datetime.timedelta(milliseconds=20 * number)
@@ -690,7 +899,8 @@ def test_each_message_of_a_queue_counts_once(tmp_path, directory, keep):
 
     expected = collections.Counter(
         f"count:{int(start.timestamp()) + (number // 500 + 1) * 10}:{number % 7}"
-        for number in range(count))
+        for number in range(count)
+    )
     with Cluster(directory) as cluster, Workers(cluster.start(), tmp_path) as workers:
         node = cluster.running()[0]
         client = redis.Redis(port=node.resp, protocol=3, decode_responses=True)
@@ -699,22 +909,26 @@ def test_each_message_of_a_queue_counts_once(tmp_path, directory, keep):
         workers.start()
         submit(cluster, tmp_path, "clicks", script)
         wait_until(lambda: status(cluster, "clicks")["state"] == "running")
-        sender = threading.Thread(target=produce,
-                                  args=(client, "clicks", [row(i) for i in range(count)]))
+        sender = threading.Thread(
+            target=produce, args=(client, "clicks", [row(i) for i in range(count)])
+        )
         sender.start()
         for _ in range(3):
             time.sleep(1.5)
             kill_one(workers)
         sender.join()
-        seen = wait_until(lambda: (now := status(cluster, "clicks")).get("rows", 0) >= count
-                          and now)
+        seen = wait_until(
+            lambda: (now := status(cluster, "clicks")).get("rows", 0) >= count and now
+        )
         assert seen["rows"] == count and seen["attempt"] >= 2, seen
         produce(client, "clicks", [row(count * 2)])  # closes all windows
 
         def found():
-            with redis.RedisCluster(host="127.0.0.1", port=node.resp,
-                                    decode_responses=True) as keys:
+            with redis.RedisCluster(
+                host="127.0.0.1", port=node.resp, decode_responses=True
+            ) as keys:
                 return {key: int(keys.get(key)) for key in keys.scan_iter("count:*", count=1000)}
+
         wait_until(lambda: len(found()) >= len(expected))
         assert found() == expected
         numbers = []
@@ -723,6 +937,7 @@ def test_each_message_of_a_queue_counts_once(tmp_path, directory, keep):
             while messages := client.execute_command("QUEUE.CONSUME", "numbers", "COUNT", 1000):
                 numbers.extend(json.loads(message["body"])["number"] for message in messages)
             return len(numbers) > count
+
         wait_until(are_all_there)
         assert sorted(numbers) == [*range(count), count * 2]
         keep(cluster)

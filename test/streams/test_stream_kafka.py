@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Kafka topics as sources and sinks, with a real broker, checked by a third-party client."""
+
 import collections
 import contextlib
 import json
@@ -26,31 +27,39 @@ pytestmark = NEEDS_ENGINE
 @pytest.mark.soak
 def test_rows_go_into_a_topic_and_come_out_of_it(tmp_path, broker):
     broker.create("prices", 3)
-    written = run(tmp_path, f"""
+    written = run(
+        tmp_path,
+        f"""
         CREATE TABLE prices (item BIGINT, price BIGINT, seen TIMESTAMP)
           WITH (connector = 'kafka', brokers = '{broker.address}', key = 'item',
                 value = 'CASE WHEN price > 0 THEN price || '' of '' || item END');
         CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 5000);
-        INSERT INTO prices SELECT n % 10, n % 7, TIMESTAMP '2026-01-01' FROM numbers;""")
+        INSERT INTO prices SELECT n % 10, n % 7, TIMESTAMP '2026-01-01' FROM numbers;""",
+    )
     assert written.returncode == 0, written.stderr
-    expected = [(b"%d" % (n % 10), b"%d of %d" % (n % 7, n % 10) if n % 7 else None)
-                for n in range(5000)]
+    expected = [
+        (b"%d" % (n % 10), b"%d of %d" % (n % 7, n % 10) if n % 7 else None) for n in range(5000)
+    ]
     assert sorted(broker.read("prices"), key=str) == sorted(expected, key=str)
 
     broker.create("visits", 3)
     producer = broker.producer()
     for i in range(6000):  # each partition is in order, but one lags far behind
         seen = f"2026-01-01 {i // 3600:02}:{i // 60 % 60:02}:{i % 60:02}"
-        producer.send("visits", json.dumps({"page": i % 5, "seen": seen}).encode(),
-                      partition=i // 2000)
+        producer.send(
+            "visits", json.dumps({"page": i % 5, "seen": seen}).encode(), partition=i // 2000
+        )
     producer.send("visits", None, key=b"gone", partition=0)
     producer.flush()
-    read = run(tmp_path, f"""
+    read = run(
+        tmp_path,
+        f"""
         CREATE TABLE visits (page BIGINT, seen TIMESTAMP)
           WITH (connector = 'kafka', brokers = '{broker.address}', stop = 'latest',
                 watermark = 'seen');
         SELECT page, epoch(window_end)::BIGINT // 600 % 6 AS ten, count(*) AS n
-        FROM tumble(visits, seen, INTERVAL 10 MINUTE) GROUP BY page, window_end;""")
+        FROM tumble(visits, seen, INTERVAL 10 MINUTE) GROUP BY page, window_end;""",
+    )
     assert read.returncode == 0, read.stderr
     counted = collections.Counter()
     for line in read.stdout.splitlines():
@@ -72,16 +81,22 @@ def test_a_job_waits_for_its_topic_and_delivers_at_least_once(tmp_path, director
         broker.create("soon")
         workers.start()
         submit(cluster, tmp_path, "copy", script)
-        wait_until(lambda: "waits until the topic later"
-                   in quorate(cluster, "status", "copy").stdout)
+        wait_until(
+            lambda: "waits until the topic later" in quorate(cluster, "status", "copy").stdout
+        )
         producer = broker.producer()
 
         def pass_through(numbers):
             for n in numbers:
                 producer.send("later", b'{"n":%d}' % n)
             producer.flush()
-            wait_until(lambda: {b'{"n":%d}' % n for n in range(numbers.stop)}
-                       == {value for _, value in broker.read("soon")})
+            wait_until(
+                lambda: (
+                    {b'{"n":%d}' % n for n in range(numbers.stop)}
+                    == {value for _, value in broker.read("soon")}
+                )
+            )
+
         pass_through(range(1000))
         assert status(cluster, "copy")["attempt"] == 1
         assert quorate(cluster, "cancel", "copy").returncode == 0
@@ -102,11 +117,17 @@ def test_a_burst_after_a_pause_loses_no_rows(tmp_path, directory, broker, reader
     kafka = f"connector = 'kafka', brokers = '{broker.address}'"
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
-        submit(cluster, tmp_path, name, f"""
+        submit(
+            cluster,
+            tmp_path,
+            name,
+            f"""
           CREATE TABLE {name} (t TIMESTAMP) WITH ({kafka}, timestamps = 's', watermark = 't');
           CREATE MATERIALIZED VIEW {name}_out WITH ({kafka}) AS SELECT count(*) AS n
             FROM tumble({name}, t, INTERVAL 10 SECOND) GROUP BY window_end;""",
-               "--parallel", readers)
+            "--parallel",
+            readers,
+        )
         wait_until(lambda: status(cluster, name).get("checkpoint"))
         for partition, pause in (0, 8), (1, 1):
             time.sleep(pause)
@@ -130,8 +151,9 @@ def test_the_error_names_a_missing_or_unknown_kafka_option(tmp_path):
 @pytest.mark.soak
 def test_a_bounded_read_of_a_missing_topic_fails_with_the_topic_name(tmp_path, broker):
     """Only a source without an end waits for its topic."""
-    unknown = run(tmp_path, TABLE.format(
-        f"brokers = '{broker.address}', topic = 'nowhere', stop = 'latest'"))
+    unknown = run(
+        tmp_path, TABLE.format(f"brokers = '{broker.address}', topic = 'nowhere', stop = 'latest'")
+    )
     assert unknown.returncode == 1 and "topic nowhere" in unknown.stderr, unknown.stderr
 
 
@@ -149,20 +171,31 @@ def test_each_row_is_written_once_whichever_process_is_killed(tmp_path, director
 def test_kafka_message_metadata_can_be_read_as_columns(tmp_path, broker):
     broker.create("parts", 2)
     producer = broker.producer()
-    producer.send("parts", b"{}", key=b"k", partition=1, timestamp_ms=1767225600123,
-                  headers=[("a", b"old"), ("b", b"\xff"), ("a", "é".encode())])
+    producer.send(
+        "parts",
+        b"{}",
+        key=b"k",
+        partition=1,
+        timestamp_ms=1767225600123,
+        headers=[("a", b"old"), ("b", b"\xff"), ("a", "é".encode())],
+    )
     producer.send("parts", b"oops", partition=1)
     producer.send("parts", b'{"n": 2}', partition=1, timestamp_ms=1767225600456)
     producer.flush()
-    done = run(tmp_path, f"""
+    done = run(
+        tmp_path,
+        f"""
         CREATE TABLE parts (n INT, k AS (_key), t AS (_timestamp), h AS (_headers),
                             p AS (_partition), o AS (_offset))
           WITH (connector = 'kafka', brokers = '{broker.address}', stop = 'latest',
                 on_error = 'skip', watermark = 't');
-        FROM parts; SELECT place, line FROM parts_skipped;""")
+        FROM parts; SELECT place, line FROM parts_skipped;""",
+    )
     assert [tuple(json.loads(line).values()) for line in done.stdout.splitlines()] == [
         (None, "k", "2026-01-01 00:00:00.123", {"a": "é", "b": r"\xFF"}, 1, 0),
-        (2, None, "2026-01-01 00:00:00.456", {}, 1, 2), ("parts[1]:1", "oops")], done.stderr
+        (2, None, "2026-01-01 00:00:00.456", {}, 1, 2),
+        ("parts[1]:1", "oops"),
+    ], done.stderr
 
 
 @pytest.mark.soak
@@ -173,45 +206,79 @@ def test_tombstones_delete_rows(tmp_path, broker):
     for topic, option in (("plain", "changes = 'upsert'"), ("events", "format = 'debezium'")):
         broker.create(topic, 3)
         for key, row in upserts_of(events):
-            value = {"amount": row["amount"]} if row and topic == "plain" else row and {
-                "op": "u", "before": None, "after": row}
+            value = (
+                {"amount": row["amount"]}
+                if row and topic == "plain"
+                else row and {"op": "u", "before": None, "after": row}
+            )
             producer.send(topic, value and json.dumps(value).encode(), json.dumps(key).encode())
         producer.flush()
-        assert table_after(run(tmp_path, CHANGING.format(
-            f"connector = 'kafka', brokers = '{broker.address}', topic = '{topic}', "
-            f"stop = 'latest', {option}"))) == table
+        assert (
+            table_after(
+                run(
+                    tmp_path,
+                    CHANGING.format(
+                        f"connector = 'kafka', brokers = '{broker.address}', topic = '{topic}', "
+                        f"stop = 'latest', {option}"
+                    ),
+                )
+            )
+            == table
+        )
     broker.create("single")
     for key, value in ((b"1", b'{"shop": "a"}'), (b'"2"', b'{"id": 2}'), (b"2", None)):
         producer.send("single", value, key)
     producer.flush()
-    assert table_after(run(tmp_path, CHANGING.replace("id, shop)", "id)").format(
-        f"connector = 'kafka', brokers = '{broker.address}', topic = 'single', stop = 'latest', "
-        "changes = 'upsert'"))) == [(1, "a", None)]
+    assert table_after(
+        run(
+            tmp_path,
+            CHANGING.replace("id, shop)", "id)").format(
+                f"connector = 'kafka', brokers = '{broker.address}', topic = 'single', stop = 'latest', "
+                "changes = 'upsert'"
+            ),
+        )
+    ) == [(1, "a", None)]
 
 
 @pytest.mark.soak
 def test_a_topic_gets_the_upserts_and_tombstones_of_a_result(tmp_path, broker):
     """A key leaves the result with its 40th row, which only the first seven keys get."""
     broker.create("counts")
-    done = run(tmp_path, f"""
+    done = run(
+        tmp_path,
+        f"""
         CREATE TABLE numbers (n BIGINT)
           WITH (connector = 'generator', values = 'n', rows = 397, rows_per_second = 200);
         CREATE TABLE counts (k BIGINT PRIMARY KEY, n BIGINT)
           WITH (connector = 'kafka', brokers = '{broker.address}');
         INSERT INTO counts SELECT n % 10, count(*) FROM numbers GROUP BY 1 HAVING count(*) < 40;""",
-               "--checkpoints", "state", "--interval", "100")
+        "--checkpoints",
+        "state",
+        "--interval",
+        "100",
+    )
     assert done.returncode == 0, done.stderr
     assert dict(broker.read("counts")) == {
-        b"%d" % k: b'{"k":%d,"n":39}' % k if k >= 7 else None for k in range(10)}
+        b"%d" % k: b'{"k":%d,"n":39}' % k if k >= 7 else None for k in range(10)
+    }
 
 
 @pytest.mark.soak
 def test_resuming_from_an_old_checkpoint_writes_no_duplicates_to_kafka(tmp_path, broker):
     """The brokers have no offset for the second topic, as if it had expired."""
+
     def run_job(options):
-        return run(tmp_path, f"""
+        return run(
+            tmp_path,
+            f"""
           CREATE MATERIALIZED VIEW old WITH (connector = 'kafka', brokers = '{broker.address}'
-            {options}) AS FROM range(5) t(n);""", "--checkpoints", "state", "--interval", "3600000")
+            {options}) AS FROM range(5) t(n);""",
+            "--checkpoints",
+            "state",
+            "--interval",
+            "3600000",
+        )
+
     broker.create("old")
     broker.create("expired")
     assert run_job("").returncode == 0
@@ -222,20 +289,27 @@ def test_resuming_from_an_old_checkpoint_writes_no_duplicates_to_kafka(tmp_path,
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("topic, said", [("shortened", "has deleted messages"),
-                                         ("replaced", "was created again")])
+@pytest.mark.parametrize(
+    "topic, said", [("shortened", "has deleted messages"), ("replaced", "was created again")]
+)
 def test_a_job_names_the_reason_why_its_offset_is_gone(tmp_path, broker, topic, said):
     def send(count):
         with contextlib.closing(broker.producer()) as producer:
             for number in range(count):
                 producer.send(topic, b'{"n": %d}' % number).get()
+
     broker.create(topic)
     send(10)
     with Cluster(tmp_path / "cluster", 1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
-        submit(cluster, tmp_path, "copy", f"""
+        submit(
+            cluster,
+            tmp_path,
+            "copy",
+            f"""
           CREATE TABLE {topic} (n INT) WITH (connector = 'kafka', brokers = '{broker.address}');
-          CREATE MATERIALIZED VIEW copy WITH (connector = 'stream') AS FROM {topic};""")
+          CREATE MATERIALIZED VIEW copy WITH (connector = 'stream') AS FROM {topic};""",
+        )
         wait_until(lambda: status(cluster, "copy")["rows"] == 10)
         assert quorate(cluster, "cancel", "copy").returncode == 0
         if topic == "replaced":
@@ -252,7 +326,14 @@ def test_a_job_names_the_reason_why_its_offset_is_gone(tmp_path, broker, topic, 
 def test_the_commands_of_the_guide_run_the_five_examples(tmp_path, broker):
     with Cluster(tmp_path / "cluster", 1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start("--python", "python3", "--slots", "5")
-        variables = {"PATH": f"{ENGINE.parent}:{os.environ['PATH']}", "BROKERS": broker.address,
-                     "PYTHONPATH": "clients/python", "NODES": f"127.0.0.1:{cluster.nodes[1].http}"}
-        check_kafka_examples(lambda script: subprocess.check_output(
-            ["sh", "-ec", script], cwd=ROOT, env={**os.environ, **variables}, text=True))
+        variables = {
+            "PATH": f"{ENGINE.parent}:{os.environ['PATH']}",
+            "BROKERS": broker.address,
+            "PYTHONPATH": "clients/python",
+            "NODES": f"127.0.0.1:{cluster.nodes[1].http}",
+        }
+        check_kafka_examples(
+            lambda script: subprocess.check_output(
+                ["sh", "-ec", script], cwd=ROOT, env={**os.environ, **variables}, text=True
+            )
+        )

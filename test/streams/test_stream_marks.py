@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A job is refused if its state does not match its tables, or if another job uses them."""
+
 import re
 import subprocess
 
@@ -21,8 +22,10 @@ BEST = "SELECT player, sum(points) AS total FROM scores GROUP BY player ORDER BY
 
 
 def views(**sinks):
-    return "".join(f"CREATE MATERIALIZED VIEW {name} WITH ({options}) AS {query};"
-                   for name, (options, query) in sinks.items())
+    return "".join(
+        f"CREATE MATERIALIZED VIEW {name} WITH ({options}) AS {query};"
+        for name, (options, query) in sinks.items()
+    )
 
 
 BOARD = SCORES + views(board=("connector = 'sorted_set'", BEST))
@@ -57,8 +60,15 @@ class Jobs:
 
     def pass_checkpoints(self):
         first = status(self.cluster, self.name).get("checkpoint", 0)
-        return wait_until(lambda: ((seen := status(self.cluster, self.name))["state"] == "failed"
-                                   or seen.get("checkpoint", 0) > first + 2) and seen)
+        return wait_until(
+            lambda: (
+                (
+                    (seen := status(self.cluster, self.name))["state"] == "failed"
+                    or seen.get("checkpoint", 0) > first + 2
+                )
+                and seen
+            )
+        )
 
     def save_after(self, rows):
         """Waits until the job has read this many rows. Returns the options to start from there."""
@@ -77,18 +87,26 @@ def jobs(tmp_path, cluster, client):
 
 def test_a_job_refuses_to_resume_from_a_state_older_than_its_output(tmp_path, client, jobs):
     script = COPY + views(
-        board=("connector = 'sorted_set'", BEST), best=("connector = 'keys'", BEST),
-        fields=("connector = 'hash'", BEST), sent=("connector = 'queue'", "FROM scores"),
+        board=("connector = 'sorted_set'", BEST),
+        best=("connector = 'keys'", BEST),
+        fields=("connector = 'hash'", BEST),
+        sent=("connector = 'queue'", "FROM scores"),
         files=(f"connector = 'file', path = '{tmp_path}/files', rotate = '1 hour'", "FROM scores"),
         single=(f"connector = 'file', path = '{tmp_path}/single'", "FROM scores"),
-        last=("connector = 'keys'", "FROM scores"))
+        last=("connector = 'keys'", "FROM scores"),
+    )
     updating = {"board", "best", "fields"}
     assert not jobs.start("all", script)
     saved = []
     for points, player in enumerate("ab", 1):
         client.xadd("scores", {"player": player, "points": points})
-        wait_until(lambda best=player: client.zrange("board", 0, -1) == [best]
-                   and client.exists(f"best:{best}") and client.exists(f"fields:{best}"))
+        wait_until(
+            lambda best=player: (
+                client.zrange("board", 0, -1) == [best]
+                and client.exists(f"best:{best}")
+                and client.exists(f"fields:{best}")
+            )
+        )
         saved.append(jobs.save_after(points))
     assert not jobs.start("all", script, *saved[1]), "nothing was written since"
     assert quorate(jobs.cluster, "cancel", "all").returncode == 0
@@ -105,8 +123,13 @@ def test_a_job_refuses_to_resume_from_a_state_older_than_its_output(tmp_path, cl
     for command in commands.values():
         assert client.execute_command(*command.split()) == 0, "the field exists"
     assert not jobs.start("all", script)
-    wait_until(lambda: client.zrange("board", 0, -1) == ["c"] and client.xlen("copy") == 3
-               and (tmp_path / "single").read_text().count("\n") == 3)
+    wait_until(
+        lambda: (
+            client.zrange("board", 0, -1) == ["c"]
+            and client.xlen("copy") == 3
+            and (tmp_path / "single").read_text().count("\n") == 3
+        )
+    )
 
 
 def test_a_job_cannot_resume_after_another_job_has_taken_over_its_output(client, jobs):
@@ -131,8 +154,9 @@ def test_a_savepoint_is_refused_if_queue_messages_were_consumed_after_it(client,
 
 
 def test_a_second_local_run_refuses_to_write_to_an_existing_sorted_set(tmp_path, cluster, client):
-    script = (SCORES.replace("'stream'", "'stream', stop = 'latest'")
-              + views(board=("connector = 'sorted_set'", BEST)))
+    script = SCORES.replace("'stream'", "'stream', stop = 'latest'") + views(
+        board=("connector = 'sorted_set'", BEST)
+    )
     for turn, player in enumerate("ab"):
         client.xadd("scores", {"player": player, "points": turn})
         done = run(cluster, tmp_path, script)
@@ -161,12 +185,14 @@ def test_a_job_that_failed_on_a_trimmed_stream_can_restart_under_a_new_name(clie
 def lead(client, player, points, total=None):
     """Adds points, and waits until the player is alone on the board."""
     client.xadd("scores", {"player": player, "points": points})
-    wait_until(lambda: client.zrange("board", 0, -1, withscores=True)
-               == [(player, total or points)])
+    wait_until(
+        lambda: client.zrange("board", 0, -1, withscores=True) == [(player, total or points)]
+    )
 
 
 def test_every_api_refuses_a_resubmission_that_would_discard_a_checkpoint(
-        tmp_path, cluster, client, jobs):
+    tmp_path, cluster, client, jobs
+):
     assert not jobs.start("kept", BOARD)
     old = jobs.save_after(0)
     lead(client, "a", 1)
@@ -181,7 +207,8 @@ def test_every_api_refuses_a_resubmission_that_would_discard_a_checkpoint(
     with streams.SubmittedJob("kept", node) as job, pytest.raises(Exception, match="would discard"):
         job.submit(BOARD)
     assert b"would discard" in subprocess.check_output(
-        ["curl", "-sF", f"file=@{tmp_path}/kept.sql", f"{node}/jobs/submit?name=kept"])
+        ["curl", "-sF", f"file=@{tmp_path}/kept.sql", f"{node}/jobs/submit?name=kept"]
+    )
     assert not jobs.resume()
     lead(client, "a", 2, total=3)
 
@@ -197,15 +224,17 @@ def test_a_job_cannot_take_over_the_output_tables_of_a_running_job(tmp_path, clu
     assert quorate(cluster, "delete", "second").returncode == 0
     assert not jobs.start("second", BOARD, "--from", "first")
     with pytest.raises(redis.ResponseError, match="(?i)fenc"):  # as from a suspended worker
-        client.execute_command("FENCE", "stream/default/first", first["token"],
-                               "ZADD", "board", 1, "late")
+        client.execute_command(
+            "FENCE", "stream/default/first", first["token"], "ZADD", "board", 1, "late"
+        )
     assert quorate(cluster, "resume", "first").returncode == 0
     assert "in use by the job second" in wait_until(lambda: status(cluster, "first").get("error"))
     lead(client, "a", 2, total=3)
 
 
 def test_a_local_run_needs_confirmation_to_reuse_the_output_of_a_cluster_job(
-        tmp_path, cluster, client, jobs):
+    tmp_path, cluster, client, jobs
+):
     assert not jobs.start("earlier", BOARD)
     lead(client, "a", 1)
     assert quorate(cluster, "cancel", "earlier").returncode == 0
@@ -220,13 +249,19 @@ def test_a_local_run_needs_confirmation_to_reuse_the_output_of_a_cluster_job(
 
 def test_a_job_continues_in_a_restored_cluster(tmp_path, cluster, client, jobs):
     def call(command, node):
-        subprocess.run([BINARY, command, tmp_path / "all.qb", "--node", f"127.0.0.1:{node.http}"],
-                       check=True, timeout=120)
+        subprocess.run(
+            [BINARY, command, tmp_path / "all.qb", "--node", f"127.0.0.1:{node.http}"],
+            check=True,
+            timeout=120,
+        )
+
     assert not jobs.start("saved", BOARD)
     lead(client, "a", 1)
     call("backup", cluster.nodes[1])
-    with Cluster(tmp_path / "target", 1, settings=STEADY) as target, \
-            Workers(target.start(), tmp_path) as workers:
+    with (
+        Cluster(tmp_path / "target", 1, settings=STEADY) as target,
+        Workers(target.start(), tmp_path) as workers,
+    ):
         call("restore", target.nodes[1])
         workers.start()
         assert quorate(target, "resume", "saved").returncode == 0
@@ -236,6 +271,7 @@ def test_a_job_continues_in_a_restored_cluster(tmp_path, cluster, client, jobs):
 def test_equivalent_key_expressions_count_as_the_same_sink(cluster, client, jobs):
     def board(key):
         return SCORES + views(top=(f"connector = 'sorted_set', key = '{key}'", BEST))
+
     assert not jobs.start("plain", BOARD)
     lead(client, "a", 1)
     for key in ("''board''", "''bo'' || ''ard''", "lower(''BOARD'')"):
@@ -251,6 +287,7 @@ def test_equivalent_key_expressions_count_as_the_same_sink(cluster, client, jobs
 def test_an_updating_result_cannot_change_its_destination(client, jobs):
     def totals(options):
         return SCORES + views(board=(f"connector = 'sorted_set'{options}", BEST.split("ORDER")[0]))
+
     assert not jobs.start("moved", totals(""))
     lead(client, "a", 1)
     for options in (", score = '-total'", ", keyspace = 'other'"):
@@ -261,8 +298,11 @@ def test_an_updating_result_cannot_change_its_destination(client, jobs):
 
 def test_a_renamed_source_is_not_read_twice(client, jobs):
     def copy(source):
-        return (f"CREATE TABLE {source} (n BIGINT) WITH (connector = 'stream', stream = 'numbers');"
-                + views(copy=("connector = 'stream'", f"SELECT n FROM {source}")))
+        return (
+            f"CREATE TABLE {source} (n BIGINT) WITH (connector = 'stream', stream = 'numbers');"
+            + views(copy=("connector = 'stream'", f"SELECT n FROM {source}"))
+        )
+
     client.xadd("numbers", {"n": 1})
     assert not jobs.start("renamed", copy("first"))
     wait_until(lambda: client.exists("copy"))
@@ -284,16 +324,25 @@ def test_a_job_fails_if_the_progress_marker_of_its_sink_is_deleted(client, jobs)
     lead(client, "b", 1, total=3)
 
 
-@pytest.mark.parametrize("case", [
-    ("allkeys-lru", "''board''", "evicts keys"),
-    ("noeviction", "concat(''a'', player)[2:]", "must begin with 'a'")])
+@pytest.mark.parametrize(
+    "case",
+    [
+        ("allkeys-lru", "''board''", "evicts keys"),
+        ("noeviction", "concat(''a'', player)[2:]", "must begin with 'a'"),
+    ],
+)
 def test_a_sorted_set_sink_with_an_unsafe_key_or_eviction_policy_is_refused(
-        tmp_path, cluster, client, case):
+    tmp_path, cluster, client, case
+):
     policy, key, said = case
     client.xadd("scores", {"player": "b", "points": 1})
     client.config_set("maxmemory-policy", policy)
-    done = run(cluster, tmp_path, SCORES.replace("'stream'", "'stream', stop = 'latest'")
-               + views(board=(f"connector = 'sorted_set', key = '{key}'", BEST)))
+    done = run(
+        cluster,
+        tmp_path,
+        SCORES.replace("'stream'", "'stream', stop = 'latest'")
+        + views(board=(f"connector = 'sorted_set', key = '{key}'", BEST)),
+    )
     client.config_set("maxmemory-policy", "noeviction")
     assert said in done.stderr
 
@@ -306,8 +355,11 @@ def test_the_worker_subcommand_prints_its_options_with_the_help_flag():
 def test_a_job_does_not_start_from_a_state_older_than_its_output_topics(tmp_path, client, jobs):
     with Broker(tmp_path / "kafka") as broker:
         topic = f"connector = 'kafka', brokers = '{broker.address}'"
-        sinks = {"once": (topic, "FROM scores"), "best": (f"{topic}, key = 'player'", BEST),
-                 "often": (f"{topic}, delivery = 'at_least_once'", "FROM scores")}
+        sinks = {
+            "once": (topic, "FROM scores"),
+            "best": (f"{topic}, key = 'player'", BEST),
+            "often": (f"{topic}, delivery = 'at_least_once'", "FROM scores"),
+        }
         for name in sinks:
             broker.create(name)
         assert not jobs.start("topics", SCORES + views(**sinks))

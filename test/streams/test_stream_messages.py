@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Raw messages, consumer groups, silent topics and eager delivery, with a real Kafka broker."""
+
 import contextlib
 import http.server
 import io
@@ -49,32 +50,50 @@ def jobs(tmp_path, directory):
 @pytest.mark.parametrize("delivery", ["exactly_once", "at_least_once"])
 def test_raw_messages_are_copied_with_their_key_headers_and_time(tmp_path, broker, delivery):
     source, target = f"raw_{delivery}", f"copy_{delivery}"
-    sent = [(b"\\x41", bytes(range(256)), [("", b""), ("a,:", "é\\".encode())], BEGIN_MILLIS),
-            (None, b"", [], 1), (b"", None, [("b", b"\xff\0")], BEGIN_MILLIS + 1)]
+    sent = [
+        (b"\\x41", bytes(range(256)), [("", b""), ("a,:", "é\\".encode())], BEGIN_MILLIS),
+        (None, b"", [], 1),
+        (b"", None, [("b", b"\xff\0")], BEGIN_MILLIS + 1),
+    ]
     broker.create(source)
     broker.create(target)
     producer = broker.producer()
     for key, value, headers, millis in sent:
         producer.send(source, value, key, headers, timestamp_ms=millis)
     producer.flush()
-    options = (f", delivery = '{delivery}', format = 'raw', key = 'k', value = 'v', headers = 'h', "
-               "timestamp = 't'")
-    done = run(tmp_path, f"""
+    options = (
+        f", delivery = '{delivery}', format = 'raw', key = 'k', value = 'v', headers = 'h', "
+        "timestamp = 't'"
+    )
+    done = run(
+        tmp_path,
+        f"""
         CREATE TABLE {source} (v BLOB, k AS (_key), h AS (_headers), t AS (_timestamp))
           {kafka(broker, ", format = 'raw', stop = 'latest'")};
         CREATE MATERIALIZED VIEW {target} {kafka(broker, options)} AS FROM {source};""",
-               "--checkpoints", "state", "--parallel", "2")
+        "--checkpoints",
+        "state",
+        "--parallel",
+        "2",
+    )
     assert done.returncode == 0, done.stderr
-    assert [(one.key, one.value, one.headers, one.timestamp)
-            for one in broker.messages(target)] == sent
+    assert [
+        (one.key, one.value, one.headers, one.timestamp) for one in broker.messages(target)
+    ] == sent
 
 
 def test_the_guide_decodes_avro_with_the_schemas_of_a_registry(tmp_path, broker):
     import fastavro  # pylint: disable=import-outside-toplevel
+
     fields = [{"name": "customer", "type": "string"}, {"name": "amount", "type": "double"}]
-    schemas = {1: {"type": "record", "name": "Order", "fields": fields},
-               258: {"type": "record", "name": "Order",
-                     "fields": [{"name": "note", "type": "string"}, *fields]}}
+    schemas = {
+        1: {"type": "record", "name": "Order", "fields": fields},
+        258: {
+            "type": "record",
+            "name": "Order",
+            "fields": [{"name": "note", "type": "string"}, *fields],
+        },
+    }
 
     class Registry(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
@@ -82,6 +101,7 @@ def test_the_guide_decodes_avro_with_the_schemas_of_a_registry(tmp_path, broker)
             self.end_headers()
             schema = schemas[int(self.path.removeprefix("/schemas/ids/"))]
             self.wfile.write(json.dumps({"schema": json.dumps(schema)}).encode())
+
     producer = broker.producer()
     for topic in "orders", "decoded", "undecoded":
         broker.create(topic)
@@ -92,20 +112,28 @@ def test_the_guide_decodes_avro_with_the_schemas_of_a_registry(tmp_path, broker)
     producer.send("orders", b"{}")
     producer.flush()
     guide = (ROOT / "docs/reference/streams-sources.md").read_text()
-    program, = [one for one in re.findall(r"```python\n(.*?)```", guide, re.S) if "avro" in one]
+    (program,) = [one for one in re.findall(r"```python\n(.*?)```", guide, re.S) if "avro" in one]
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Registry) as registry:
         threading.Thread(target=registry.serve_forever, daemon=True).start()
         (tmp_path / "orders.py").write_text(
             program.replace("localhost:9092", broker.address)
             .replace("localhost:8081", f"127.0.0.1:{registry.server_port}")
             .replace('format="raw", **', 'format="raw", stop="latest", **')
-            .replace("job.run()", f"job.run(program={str(BINARY)!r})"))
-        subprocess.run([sys.executable, "orders.py"], cwd=tmp_path, check=True, timeout=120,
-                       env={"PYTHONPATH": ROOT / "clients/python"})
+            .replace("job.run()", f"job.run(program={str(BINARY)!r})")
+        )
+        subprocess.run(
+            [sys.executable, "orders.py"],
+            cwd=tmp_path,
+            check=True,
+            timeout=120,
+            env={"PYTHONPATH": ROOT / "clients/python"},
+        )
         registry.shutdown()
     assert [json.loads(value) for _, value in broker.read("decoded")] == [
-        {"customer": "é", "amount": 1}, {"customer": "é", "amount": 258}]
-    undecoded, = broker.messages("undecoded")
+        {"customer": "é", "amount": 1},
+        {"customer": "é", "amount": 258},
+    ]
+    (undecoded,) = broker.messages("undecoded")
     assert undecoded.value == b"{}" and b"ValueError" in dict(undecoded.headers)["error"]
 
 
@@ -134,13 +162,15 @@ def test_a_job_starts_from_a_time(tmp_path, broker):
     for n, partition in enumerate([1, 0, 0, 0]):
         send(broker, "timed", [{"n": n}], partition=partition, timestamp_ms=BEGIN_MILLIS + n * 1000)
     options = ", stop = 'latest', start = '2026-01-01 01:00:02+01'"
-    assert rows(run(tmp_path, f"CREATE TABLE timed (n INT) {kafka(broker, options)}; FROM timed")
-                ) == [(2,), (3,)]
+    assert rows(
+        run(tmp_path, f"CREATE TABLE timed (n INT) {kafka(broker, options)}; FROM timed")
+    ) == [(2,), (3,)]
 
 
 @pytest.mark.parametrize("readers", ["1", "2"])
-def test_a_silent_topic_with_the_option_idle_does_not_hold_back_alerts(tmp_path, broker, jobs,
-                                                                       readers):
+def test_a_silent_topic_with_the_option_idle_does_not_hold_back_alerts(
+    tmp_path, broker, jobs, readers
+):
     """Only the first 30 payments are confirmed. The last ones are too recent for an alert."""
     paid, confirmed, alerts = (f"{name}{readers}" for name in ("paid", "confirmed", "alerts"))
     for topic in paid, confirmed, alerts:
@@ -148,14 +178,20 @@ def test_a_silent_topic_with_the_option_idle_does_not_hold_back_alerts(tmp_path,
     timed = kafka(broker, ", timestamps = 'ms', watermark = 't - INTERVAL 1 SECOND', idle = 2")
     events = [{"n": n, "t": BEGIN_MILLIS + n // 10 * 1000} for n in range(320)]
     send(broker, confirmed, events[:30])
-    submit(jobs[0], tmp_path, alerts, f"""
+    submit(
+        jobs[0],
+        tmp_path,
+        alerts,
+        f"""
         CREATE TABLE {paid} (n BIGINT, t TIMESTAMP) {timed};
         CREATE TABLE {confirmed} (n BIGINT, t TIMESTAMP) {timed};
         CREATE MATERIALIZED VIEW {alerts} {kafka(broker)} AS SELECT n FROM {paid} p WHERE NOT EXISTS
           (FROM {confirmed} c WHERE c.n = p.n AND c.t BETWEEN p.t AND p.t + INTERVAL 2 SECOND);""",
-           "--parallel", readers)
+        "--parallel",
+        readers,
+    )
     for begin in range(0, len(events), 40):
-        send(broker, paid, events[begin:begin + 40])
+        send(broker, paid, events[begin : begin + 40])
         time.sleep(0.5)
     wait_until(lambda: sorted(numbers_in(broker, alerts)) == list(range(30, 280)))
 
@@ -163,8 +199,13 @@ def test_a_silent_topic_with_the_option_idle_does_not_hold_back_alerts(tmp_path,
 def test_a_job_without_a_broker_says_that_it_waits_for_its_source(tmp_path, broker, jobs):
     cluster, _ = jobs
     broker.create("lost")
-    submit(cluster, tmp_path, "lost", f"""CREATE TABLE lost (n INT) {kafka(broker)};
-           CREATE MATERIALIZED VIEW found WITH (connector = 'queue') AS FROM lost;""")
+    submit(
+        cluster,
+        tmp_path,
+        "lost",
+        f"""CREATE TABLE lost (n INT) {kafka(broker)};
+           CREATE MATERIALIZED VIEW found WITH (connector = 'queue') AS FROM lost;""",
+    )
     wait_until(lambda: status(cluster, "lost").get("checkpoint"))
     broker.kill()
     try:
@@ -178,8 +219,13 @@ def test_all_attempts_of_a_job_count_their_rows_in_one_consumer_group(tmp_path, 
     cluster, workers = jobs
     broker.create("once_in")
     broker.create("once")
-    submit(cluster, tmp_path, "once", f"""CREATE TABLE once_in (n INT) {kafka(broker)};
-           CREATE MATERIALIZED VIEW once {kafka(broker)} AS FROM once_in;""")
+    submit(
+        cluster,
+        tmp_path,
+        "once",
+        f"""CREATE TABLE once_in (n INT) {kafka(broker)};
+           CREATE MATERIALIZED VIEW once {kafka(broker)} AS FROM once_in;""",
+    )
     for n in range(3):
         send(broker, "once_in", [{"n": n}])
         wait_until(lambda last=n: numbers_in(broker, "once") == list(range(last + 1)))
@@ -199,8 +245,9 @@ def test_an_eager_sink_sends_rows_before_their_checkpoint(tmp_path, broker, jobs
     submit(cluster, tmp_path, "eager", script, "--interval", "1h")
     for n in range(3):
         send(broker, "eager_in", [{"n": n}])
-        wait_until(lambda last=n: numbers_in(broker, "eager", "read_uncommitted")
-                   == list(range(last + 1)))
+        wait_until(
+            lambda last=n: numbers_in(broker, "eager", "read_uncommitted") == list(range(last + 1))
+        )
         wait_until(lambda: numbers_in(broker, "eager") == [0])
     kill_one(workers)
     wait_until(lambda: numbers_in(broker, "eager") == [0, 1, 2], 50)  # before the timeout

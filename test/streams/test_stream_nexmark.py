@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Each query of the Nexmark benchmark gives the same rows as SQLite on the same events."""
+
 import json
 import pathlib
 import re
@@ -23,7 +24,9 @@ COUNTS = """count(*), count(*) FILTER (WHERE price < 10000),
 ALL_COUNTS = COUNTS + "".join(
     f""", count(DISTINCT {column}), count(DISTINCT {column}) FILTER (WHERE price < 10000),
     count(DISTINCT {column}) FILTER (WHERE price >= 10000 AND price < 1000000),
-    count(DISTINCT {column}) FILTER (WHERE price >= 1000000)""" for column in ("bidder", "auction"))
+    count(DISTINCT {column}) FILTER (WHERE price >= 1000000)"""
+    for column in ("bidder", "auction")
+)
 CLOSED = """auction JOIN bid ON auction.id = bid.auction
             AND bid.ms BETWEEN auction.ms AND auction.expires_ms"""
 WINNING = f"""SELECT auction.id, category, seller, bidder, price, bid.date_time AS date_time,
@@ -83,8 +86,13 @@ ORACLE = {
 
 def run(directory, query, *options):
     (directory / "job.sql").write_text(TABLES + query)
-    done = subprocess.run([BINARY, "stream", "run", *options, "job.sql"], cwd=directory,
-                          capture_output=True, text=True, timeout=300)
+    done = subprocess.run(
+        [BINARY, "stream", "run", *options, "job.sql"],
+        cwd=directory,
+        capture_output=True,
+        text=True,
+        timeout=300,
+    )
     assert done.returncode == 0 and done.stderr == "", done.stderr
     return [json.loads(line) for line in done.stdout.splitlines()]
 
@@ -127,16 +135,20 @@ def auctions(tmp_path_factory):
                 event["expires_ms"] = milliseconds(event["expires"])
         columns = list(events[0])
         database.execute(f"CREATE TABLE {table} ({', '.join(columns)})")
-        database.executemany(f"INSERT INTO {table} VALUES ({', '.join('?' * len(columns))})",
-                             [tuple(event.values()) for event in events])
+        database.executemany(
+            f"INSERT INTO {table} VALUES ({', '.join('?' * len(columns))})",
+            [tuple(event.values()) for event in events],
+        )
     for index in ("bid(auction, bidder)", "bid(ms)", "bid(ms / 10000, price)", "auction(seller)"):
-        database.execute(f"CREATE INDEX \"{index}\" ON {index}")
+        database.execute(f'CREATE INDEX "{index}" ON {index}')
     return database
 
 
 def same(rows):
-    return sorted(tuple(round(value, 3) if isinstance(value, float) else value for value in row)
-                  for row in rows)
+    return sorted(
+        tuple(round(value, 3) if isinstance(value, float) else value for value in row)
+        for row in rows
+    )
 
 
 @pytest.mark.parametrize("name", ORACLE)

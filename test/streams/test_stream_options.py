@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Every option is obeyed or refused, and no value is rounded on its way in or out."""
+
 import csv
 import json
 import subprocess
@@ -20,31 +21,42 @@ def refusal(directory, script, text=""):
     return done.stderr
 
 
-@pytest.mark.parametrize("options, said", [
-    ("connector = 'file', path = 's3://bucket/out', rotate = '1 minute'", "is a URL"),
-    ("connector = 'stdout', timestamps = 'ms'", "has no option timestamps"),
-    ("connector = 'file', path = 'o', timestamps = 'ms'", "timestamps is for sources"),
-    ("connector = 'file', path = 'o', on_error = 'skip'", "on_error is for sources"),
-    ("connector = 'file', path = 'o', header = 'false'", "needs format = 'csv'"),
-    ("connector = 'kafka', brokers = 'b:1', topic = ''", "must not be empty"),
-    ("connector = 'kafka', brokers = 'b:1', start = 'latest'", "start is for sources")])
+@pytest.mark.parametrize(
+    "options, said",
+    [
+        ("connector = 'file', path = 's3://bucket/out', rotate = '1 minute'", "is a URL"),
+        ("connector = 'stdout', timestamps = 'ms'", "has no option timestamps"),
+        ("connector = 'file', path = 'o', timestamps = 'ms'", "timestamps is for sources"),
+        ("connector = 'file', path = 'o', on_error = 'skip'", "on_error is for sources"),
+        ("connector = 'file', path = 'o', header = 'false'", "needs format = 'csv'"),
+        ("connector = 'kafka', brokers = 'b:1', topic = ''", "must not be empty"),
+        ("connector = 'kafka', brokers = 'b:1', start = 'latest'", "start is for sources"),
+    ],
+)
 def test_a_sink_refuses_an_option_that_it_would_ignore(tmp_path, options, said):
     script = f"{STDIN} CREATE TABLE o (n BIGINT) WITH ({options}); INSERT INTO o FROM e;"
     assert said in refusal(tmp_path, script)
     assert [path.name for path in tmp_path.iterdir()] == ["job.sql"]
 
 
-@pytest.mark.parametrize("options, said", [
-    ("key = 'n'", "key is for sinks"),
-    ("settings = 'isolation.level=read_uncommitted'",
-     "isolation.level cannot be changed")])
+@pytest.mark.parametrize(
+    "options, said",
+    [
+        ("key = 'n'", "key is for sinks"),
+        ("settings = 'isolation.level=read_uncommitted'", "isolation.level cannot be changed"),
+    ],
+)
 def test_a_source_refuses_an_option_that_it_would_ignore(tmp_path, options, said):
-    assert said in refusal(tmp_path, "CREATE TABLE t (n BIGINT) WITH (connector = 'kafka', "
-                                     f"brokers = '127.0.0.1:1', {options}); FROM t;")
+    assert said in refusal(
+        tmp_path,
+        "CREATE TABLE t (n BIGINT) WITH (connector = 'kafka', "
+        f"brokers = '127.0.0.1:1', {options}); FROM t;",
+    )
 
 
-@pytest.mark.parametrize("kind, value", [("BLOB", r"a\x00\xFF"),
-                                         ("STRUCT(parts BLOB[])", {"parts": [r"\x5C"]})])
+@pytest.mark.parametrize(
+    "kind, value", [("BLOB", r"a\x00\xFF"), ("STRUCT(parts BLOB[])", {"parts": [r"\x5C"]})]
+)
 def test_a_source_reads_bytes_as_a_sink_writes_them(tmp_path, kind, value):
     done = run(tmp_path, STDIN.replace("BIGINT", kind) + "FROM e;", json.dumps({"n": value}))
     assert json.loads(done.stdout) == {"n": value}
@@ -52,30 +64,51 @@ def test_a_source_reads_bytes_as_a_sink_writes_them(tmp_path, kind, value):
 
 def test_local_checkpoints_cannot_be_in_s3(tmp_path):
     (tmp_path / "job.sql").write_text("SELECT 1")
-    done = subprocess.run([BINARY, "stream", "run", "--checkpoints", "s3://b/c", "job.sql"],
-                          cwd=tmp_path, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [BINARY, "stream", "run", "--checkpoints", "s3://b/c", "job.sql"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 1 and "is a URL" in done.stderr
 
 
 def test_a_header_of_csv_quotes_its_names(tmp_path):
-    rows(run(tmp_path, STDIN + """
+    rows(
+        run(
+            tmp_path,
+            STDIN
+            + """
         CREATE TABLE o ("a,b" BIGINT, "c""d" BIGINT)
           WITH (connector = 'file', path = 'o.csv', format = 'csv');
-        INSERT INTO o SELECT n, n FROM e;""", '{"n": 1}'))
+        INSERT INTO o SELECT n, n FROM e;""",
+            '{"n": 1}',
+        )
+    )
     assert list(csv.reader((tmp_path / "o.csv").read_text().splitlines())) == [
-        ["a,b", 'c"d'], ["1", "1"]]
+        ["a,b", 'c"d'],
+        ["1", "1"],
+    ]
 
 
 VALUES = [  # a type, the values that fit with their text in SQL, and those that do not
-    ("BIGINT", {"2.0": "2", "1e2": "100", "-30": "-30", "9007199254740993.0": "9007199254740993"},
-     ["1.6", "0.4", "15e-1", "true", "9.007199254740993e15"]),
+    (
+        "BIGINT",
+        {"2.0": "2", "1e2": "100", "-30": "-30", "9007199254740993.0": "9007199254740993"},
+        ["1.6", "0.4", "15e-1", "true", "9.007199254740993e15"],
+    ),
     ("VARCHAR", {one: one for one in ["1.50", "1e3", "0.1234567890123456789012"]}, []),
     ("DECIMAL(18, 2)", {"1234567890123456.01": "1234567890123456.01"}, ["1234567890123456.011"]),
     ("DOUBLE", {"1": "1.0"}, ["true"]),
     ("DECIMAL(6, 2)", {"1.250": "1.25", "125e-2": "1.25"}, ["1.005", "1e-3"]),
     ("BOOLEAN", {"true": "true", "1": "true"}, ["5"]),
-    ("DATE", {'"2026-01-02"': "2026-01-02", '"2026-01-02 00:00:00"': "2026-01-02"},
-     ['"2026-01-02 10:00:00"'])]
+    (
+        "DATE",
+        {'"2026-01-02"': "2026-01-02", '"2026-01-02 00:00:00"': "2026-01-02"},
+        ['"2026-01-02 10:00:00"'],
+    ),
+]
 
 
 @pytest.mark.parametrize("form", ["json", "nested", "csv"])
@@ -99,14 +132,20 @@ def test_a_fraction_in_an_integer_column_fails_the_job(tmp_path):
     assert "standard input:2: the value 1.6 does not fit its column" in said
 
 
-@pytest.mark.parametrize("insert", [
-    "INSERT INTO o SELECT 'k', {} FROM e", "INSERT INTO o (v, k) SELECT {}, 'k' FROM e",
-    "INSERT INTO o BY NAME SELECT {} AS v, 'k' AS k FROM e",
-    "WITH c AS (SELECT 'k', {} FROM e) INSERT INTO o FROM c"])
+@pytest.mark.parametrize(
+    "insert",
+    [
+        "INSERT INTO o SELECT 'k', {} FROM e",
+        "INSERT INTO o (v, k) SELECT {}, 'k' FROM e",
+        "INSERT INTO o BY NAME SELECT {} AS v, 'k' AS k FROM e",
+        "WITH c AS (SELECT 'k', {} FROM e) INSERT INTO o FROM c",
+    ],
+)
 def test_a_sink_rejects_numbers_that_it_would_have_to_round(tmp_path, insert):
     script = STDIN + "CREATE TABLE o (k VARCHAR, v BIGINT) WITH (connector = 'stdout');" + insert
     assert "the value 1.5 does not fit the column v" in refusal(
-        tmp_path, script.format("n / 2"), '{"n": 3}')
+        tmp_path, script.format("n / 2"), '{"n": 3}'
+    )
     assert rows(run(tmp_path, script.format("n / 2"), '{"n": 4}')) == [("k", 2)]
     assert rows(run(tmp_path, script.format("(n / 4)::BIGINT"), '{"n": 3}')) == [("k", 1)]
 
@@ -123,7 +162,8 @@ def test_a_debezium_placeholder_for_an_unavailable_value_fails_the_job(tmp_path)
     event = json.dumps({"op": "u", "after": {"id": 1, "text": "__debezium_unavailable_value"}})
     script = "CREATE TABLE t ({}) WITH (connector = 'stdin', format = 'debezium'); FROM t"
     assert "REPLICA IDENTITY FULL" in refusal(
-        tmp_path, script.format("id INT PRIMARY KEY, text VARCHAR"), event)
+        tmp_path, script.format("id INT PRIMARY KEY, text VARCHAR"), event
+    )
     assert rows(run(tmp_path, script.format("id INT PRIMARY KEY"), event)) == [(1,)]
 
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """An end-to-end procedure of a Kafka pipeline: submit three Python jobs before their topics exist,
 produce and consume with kafka-python-ng, read the metrics, and kill the worker."""
+
 import collections
 import datetime
 import json
@@ -62,25 +63,42 @@ def chained(rows):
 def submit(steps, broker, nodes):
     job = streams.Job(steps.__name__)
     kafka = {"connector": "kafka", "brokers": broker.address}
-    rows = job.source("input", {"id": int, "value": int, "timestamp": datetime.datetime},
-                      time="timestamp", timestamps="ms", **kafka)
+    rows = job.source(
+        "input",
+        {"id": int, "value": int, "timestamp": datetime.datetime},
+        time="timestamp",
+        timestamps="ms",
+        **kafka,
+    )
     steps(rows).sink(steps.__name__, delivery="at_least_once", **kafka)
     job.submit(nodes).close()
 
 
 @pytest.mark.soak
 def test_three_jobs_from_topic_to_topic_survive_their_worker(tmp_path, directory, keep):
-    subprocess.run([sys.executable, "-m", "pip", "install", "-q", "--target", tmp_path / "client",
-                    CLIENT], check=True)
-    with Broker(tmp_path / "kafka") as broker, Cluster(directory, count=1) as cluster, \
-            Workers(cluster.start(), tmp_path) as workers:
+    subprocess.run(
+        [sys.executable, "-m", "pip", "install", "-q", "--target", tmp_path / "client", CLIENT],
+        check=True,
+    )
+    with (
+        Broker(tmp_path / "kafka") as broker,
+        Cluster(directory, count=1) as cluster,
+        Workers(cluster.start(), tmp_path) as workers,
+    ):
+
         def client(program, *words):
-            return subprocess.run([sys.executable, "-c", program, broker.address, *map(str, words)],
-                                  env={"PYTHONPATH": tmp_path / "client"}, check=True, timeout=240,
-                                  stdout=subprocess.PIPE, text=True).stdout
+            return subprocess.run(
+                [sys.executable, "-c", program, broker.address, *map(str, words)],
+                env={"PYTHONPATH": tmp_path / "client"},
+                check=True,
+                timeout=240,
+                stdout=subprocess.PIPE,
+                text=True,
+            ).stdout
 
         def consume(topic, count):
             return [json.loads(line) for line in client(CONSUMER, topic, count).splitlines()]
+
         workers.start("--slots", "3", "--python", sys.executable)
         for steps in (simple, stateful, chained):
             submit(steps, broker, f"127.0.0.1:{cluster.nodes[1].http}")
@@ -94,7 +112,8 @@ def test_three_jobs_from_topic_to_topic_survive_their_worker(tmp_path, directory
         kept = [i for i in range(RECORDS) if i % 10]
         for topic, factor in (("simple", 2), ("chained", 4)):
             assert {row["id"]: row["value"] for row in consume(topic, len(kept))} == {
-                i: i * factor for i in kept}
+                i: i * factor for i in kept
+            }
         totals = collections.Counter()
         for i in range(RECORDS):
             totals[i % 4, i // 1000] += i

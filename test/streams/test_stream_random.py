@@ -4,6 +4,7 @@
 One job runs many queries, because to start the engine costs more than a query. To repeat a job, or
 to run many: PYTHONPATH=test/support python test/streams/test_stream_random.py FIRST_SEED JOBS
 """
+
 import collections
 import contextlib
 import itertools
@@ -24,8 +25,10 @@ from stream_engine import ENGINE, NEEDS_ENGINE, current_rows, kill_after_a_check
 
 pytestmark = NEEDS_ENGINE
 QUERIES_PER_JOB = 20
-REFUSALS = re.compile(r"job\.sql:(\d+):\d+: (a (window|session) must use the event time|"
-                      "this window needs a stream|this query cannot process the updates)")
+REFUSALS = re.compile(
+    r"job\.sql:(\d+):\d+: (a (window|session) must use the event time|"
+    "this window needs a stream|this query cannot process the updates)"
+)
 # `submit` rejects these queries, and `run` warns about them at startup.
 SILENT = re.compile(r"job\.sql:(\d+):\d+: this query emits rows only when its input ends")
 # At a low row rate, time advances between single rows. At a high rate, the rows form a backlog.
@@ -33,8 +36,16 @@ SILENT = re.compile(r"job\.sql:(\d+):\d+: this query emits rows only when its in
 Mode = collections.namedtuple("Mode", "rate threads kills partitions", defaults=[1, 0, 0])
 BACKLOG = 1_000_000
 CHEAP = [Mode(BACKLOG), Mode(0), Mode(BACKLOG, partitions=4)]
-KINDS = [Mode(60), Mode(60, kills=3), Mode(60, threads=2), Mode(40, threads=2, kills=2), Mode(200),
-         Mode(200, partitions=3), Mode(BACKLOG, threads=2, kills=1, partitions=2), *CHEAP]
+KINDS = [
+    Mode(60),
+    Mode(60, kills=3),
+    Mode(60, threads=2),
+    Mode(40, threads=2, kills=2),
+    Mode(200),
+    Mode(200, partitions=3),
+    Mode(BACKLOG, threads=2, kills=1, partitions=2),
+    *CHEAP,
+]
 MODES = KINDS + CHEAP * 3 + [Mode(BACKLOG)] * 4
 
 
@@ -45,8 +56,9 @@ class Job:
         self.directory, self.seed, self.node = directory, seed, node
         self.mode = mode = MODES[seed % len(MODES)]
         # With several threads or partitions, the watermark lags, so lateness is not exact.
-        self.events = Events(seed, mode.rate, mode.threads == 1 and not mode.partitions,
-                             mode.partitions)
+        self.events = Events(
+            seed, mode.rate, mode.threads == 1 and not mode.partitions, mode.partitions
+        )
         self.queries = [RandomQuery(self.events, f"result_{n}") for n in range(QUERIES_PER_JOB)]
         self.events.batch.close()
         self.command = [ENGINE, "run", "--parallel", str(mode.threads), "job.sql"]
@@ -70,7 +82,7 @@ class Job:
         return self.judged()
 
     def query_at(self, line):
-        before = "\n".join(self.script().splitlines()[:int(line)])
+        before = "\n".join(self.script().splitlines()[: int(line)])
         return self.queries[before.count("CREATE TABLE result_") - 1]
 
     def judged(self):
@@ -89,8 +101,10 @@ class Job:
 
     @contextlib.contextmanager
     def process(self):
-        with open(self.directory / "errors", "w") as errors, \
-                subprocess.Popen(self.command, cwd=self.directory, stderr=errors) as job:
+        with (
+            open(self.directory / "errors", "w") as errors,
+            subprocess.Popen(self.command, cwd=self.directory, stderr=errors) as job,
+        ):
             try:
                 yield job
             finally:
@@ -109,6 +123,7 @@ class Job:
     def follow(self, job, client):
         """A job that reads queues never ends. Waits until its rows have been correct for a while,
         or until a timeout, and returns whether the job is still running."""
+
         def runs_until(is_done):
             end = time.monotonic() + 120
             while job.poll() is None and not is_done() and time.monotonic() < end:
@@ -153,8 +168,10 @@ def main(first, jobs):
     directory = tempfile.mkdtemp()
     right = check_jobs(pathlib.Path(directory), first, jobs)
     shutil.rmtree(directory)
-    print(f"{len(right)} queries were right, {sum(bool(query.rows) for query in right)} of them "
-          f"with rows; {jobs * QUERIES_PER_JOB - len(right)} were refused")
+    print(
+        f"{len(right)} queries were right, {sum(bool(query.rows) for query in right)} of them "
+        f"with rows; {jobs * QUERIES_PER_JOB - len(right)} were refused"
+    )
 
 
 if __name__ == "__main__":

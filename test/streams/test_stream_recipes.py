@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Well-known stream processing recipes must emit their rows while the input is still open. The
 expected rows come from DuckDB, which runs each recipe on ordinary tables."""
+
 import json
 import os
 import random
@@ -12,8 +13,10 @@ from stream_recipes import ARROYO, COOKBOOK
 
 pytestmark = NEEDS_ENGINE
 
-COLUMNS = ("kind VARCHAR, id BIGINT, customer BIGINT, item VARCHAR, amount BIGINT, note VARCHAR, "
-           "tags VARCHAR[], t TIMESTAMP")
+COLUMNS = (
+    "kind VARCHAR, id BIGINT, customer BIGINT, item VARCHAR, amount BIGINT, note VARCHAR, "
+    "tags VARCHAR[], t TIMESTAMP"
+)
 STREAMS = f"""
 CREATE TABLE events ({COLUMNS}) WITH (connector = 'stdin', watermark = 't - INTERVAL 5 SECOND');
 CREATE TABLE arrivals (id BIGINT, came TIMESTAMP AS (_arrival))
@@ -48,12 +51,18 @@ def make_events():
     events = []
     for tick in range(600):
         kind = random.choice(["order"] * 3 + ["payment", "price"])
-        events.append({
-            "kind": kind, "id": tick - random.randrange(60) * (kind == "payment"),
-            "customer": random.randrange(12), "item": random.choice(["tea", "jam", "oil", "rye"]),
-            "amount": random.randrange(100), "note": f"{random.choice(['web', 'app'])}/{tick}",
-            "tags": random.sample("abc", random.randrange(3)),
-            "t": f"2020-01-01 10:{tick // 120:02}:{tick % 120 / 2:04.1f}"})
+        events.append(
+            {
+                "kind": kind,
+                "id": tick - random.randrange(60) * (kind == "payment"),
+                "customer": random.randrange(12),
+                "item": random.choice(["tea", "jam", "oil", "rye"]),
+                "amount": random.randrange(100),
+                "note": f"{random.choice(['web', 'app'])}/{tick}",
+                "tags": random.sample("abc", random.randrange(3)),
+                "t": f"2020-01-01 10:{tick // 120:02}:{tick % 120 / 2:04.1f}",
+            }
+        )
     order = {id(event): tick + random.randrange(8) for tick, event in enumerate(events)}
     events.sort(key=lambda event: order[id(event)])
     return events + [{"t": "2021-01-01 00:00:00"}, {"id": -1, "t": "2019-01-01 00:00:00"}]
@@ -79,13 +88,14 @@ def script_of(recipes, prefix, version):
         script += "".join(f"{view};\n" for view in views) + (
             f"CREATE TABLE {prefix}{number} (row VARCHAR) WITH (connector = 'file', "
             f"path = '{prefix}{number}');\n"
-            f"INSERT INTO {prefix}{number} SELECT row(*COLUMNS(*))::VARCHAR FROM ({query});\n")
+            f"INSERT INTO {prefix}{number} SELECT row(*COLUMNS(*))::VARCHAR FROM ({query});\n"
+        )
     return script
 
 
 def rows_in(path):
     text = path.read_text() if path.exists() else ""
-    return current_rows(text[:text.rfind("\n") + 1].splitlines())
+    return current_rows(text[: text.rfind("\n") + 1].splitlines())
 
 
 def test_each_recipe_gives_correct_results_while_its_input_is_open(tmp_path):
@@ -102,17 +112,23 @@ def test_each_recipe_gives_correct_results_while_its_input_is_open(tmp_path):
 
     os.mkfifo(tmp_path / "arrivals")
     (tmp_path / "live.sql").write_text(STREAMS + SHARED + script_of(recipes, "live", 0))
-    with open(os.open(tmp_path / "arrivals", os.O_RDWR), "w", encoding="utf-8") as arrivals, \
-            subprocess.Popen([ENGINE, "run", "live.sql"], cwd=tmp_path, stdin=subprocess.PIPE,
-                             text=True) as job:
+    with (
+        open(os.open(tmp_path / "arrivals", os.O_RDWR), "w", encoding="utf-8") as arrivals,
+        subprocess.Popen(
+            [ENGINE, "run", "live.sql"], cwd=tmp_path, stdin=subprocess.PIPE, text=True
+        ) as job,
+    ):
         try:
             arrivals.write(lines_of(one for one in events if one.get("kind") == "order"))
             arrivals.flush()
             job.stdin.write(lines_of(events))
             job.stdin.flush()
             deadline = time.monotonic() + 120
-            while wrong := [name for number, name in enumerate(recipes)
-                            if rows_in(tmp_path / f"live{number}") != expected[number]]:
+            while wrong := [
+                name
+                for number, name in enumerate(recipes)
+                if rows_in(tmp_path / f"live{number}") != expected[number]
+            ]:
                 assert job.poll() is None and time.monotonic() < deadline, wrong
                 time.sleep(0.2)
         finally:

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Redis streams, hashes and sorted sets as sources and sinks, and the one reader of a queue."""
+
 import collections
 import itertools
 import re
@@ -20,11 +21,14 @@ from waiting import wait_until
 pytestmark = NEEDS_ENGINE
 assert client and cluster  # fixtures
 
-BOARD = SCORES + """
+BOARD = (
+    SCORES
+    + """
   CREATE MATERIALIZED VIEW board WITH (connector = 'sorted_set') AS
     SELECT player, sum(points) AS total FROM scores GROUP BY player ORDER BY total DESC LIMIT 3;
   CREATE MATERIALIZED VIEW players WITH (connector = 'hash') AS
     SELECT player, count(*) AS games, sum(points) AS total FROM scores GROUP BY player;"""
+)
 
 
 @pytest.mark.parametrize("fault", ["kill", pytest.param("suspend", marks=pytest.mark.soak)])
@@ -53,22 +57,35 @@ def test_two_jobs_read_a_stream_exactly_once_while_workers_fail(tmp_path, cluste
         totals = collections.Counter()
         for entry in sent:
             totals[entry["player"]] += int(entry["points"])
-        wait_until(lambda: client.xlen("copy") >= len(sent)
-                   and client.zrevrange("board", 0, -1, withscores=True) == totals.most_common(3))
+        wait_until(
+            lambda: (
+                client.xlen("copy") >= len(sent)
+                and client.zrevrange("board", 0, -1, withscores=True) == totals.most_common(3)
+            )
+        )
         games = collections.Counter(entry["player"] for entry in sent)
-        wait_until(lambda: all(client.hgetall(f"players:{name}") == {
-            "player": name, "games": str(games[name]), "total": str(totals[name])}
-            for name in games))
+        wait_until(
+            lambda: all(
+                client.hgetall(f"players:{name}")
+                == {"player": name, "games": str(games[name]), "total": str(totals[name])}
+                for name in games
+            )
+        )
         assert [fields for _, fields in client.xrange("copy")] == sent
 
 
 def test_a_restart_does_not_repeat_the_entries_of_its_checkpoint(tmp_path, cluster, client):
     add(client, "in", [{"n": n} for n in range(5)])
     for turn in range(2):
-        done = run(cluster, tmp_path, """
+        done = run(
+            cluster,
+            tmp_path,
+            """
           CREATE TABLE t (n BIGINT) WITH (connector = 'stream', stream = 'in', stop = 'latest');
           CREATE MATERIALIZED VIEW out WITH (connector = 'stream', maxlen = 6) AS FROM t;""",
-                   "--checkpoints", "state")
+            "--checkpoints",
+            "state",
+        )
         assert done.returncode == 0, done.stderr
         client.xadd("out", {"n": f"other {turn}"})
     assert [fields["n"] for _, fields in client.xrange("out")] == [*"01234", "other 0", "other 1"]
@@ -76,12 +93,21 @@ def test_a_restart_does_not_repeat_the_entries_of_its_checkpoint(tmp_path, clust
 
 @pytest.mark.parametrize("choice, entries", [(0, 10), (1, 5)])
 def test_a_job_refuses_to_resume_if_its_count_of_written_entries_was_deleted(
-        tmp_path, cluster, client, choice, entries):
+    tmp_path, cluster, client, choice, entries
+):
     def run_job():
-        return run(cluster, tmp_path, """
+        return run(
+            cluster,
+            tmp_path,
+            """
           CREATE TABLE t (n BIGINT) WITH (connector = 'stream', stream = 'in', stop = 'latest');
           CREATE MATERIALIZED VIEW out WITH (connector = 'stream') AS FROM t WHERE n >= 0;""",
-                   "--checkpoints", "state", "--interval", "3600000")
+            "--checkpoints",
+            "state",
+            "--interval",
+            "3600000",
+        )
+
     # The first page makes the first checkpoint, so the last one has the rows of the second.
     add(client, "in", [{"n": n} for n in [0, *[-1] * 2100, *range(1, 6)]])
     client.hset("{out}:written", mapping={old: f"1 {old + 1}" for old in range(1000)})
@@ -98,11 +124,20 @@ def test_a_job_refuses_to_resume_if_its_count_of_written_entries_was_deleted(
 @pytest.mark.parametrize("choice", ["write", "skip"])
 def test_rows_are_not_resent_after_deduplication_expired(tmp_path, cluster, client, choice):
     """A second queue simulates one whose deduplication record for the job has expired."""
+
     def run_job(options):
-        return run(cluster, tmp_path, f"""
+        return run(
+            cluster,
+            tmp_path,
+            f"""
           CREATE MATERIALIZED VIEW out WITH (connector = 'queue'{options})
             AS FROM range(5) t(n);""",
-                   "--checkpoints", "state", "--interval", "3600000")
+            "--checkpoints",
+            "state",
+            "--interval",
+            "3600000",
+        )
+
     assert run_job("").returncode == 0
     age_checkpoints(tmp_path / "state", 8)
     assert "cannot tell whether its last rows were written" in run_job("").stderr
@@ -120,17 +155,21 @@ def replace(client, ids):
         transaction.execute()
 
 
-@pytest.mark.parametrize("remove, is_lost", [
-    (lambda client, ids: replace(client, ids), True),
-    (lambda client, ids: replace(client, [1, 2, 3]), True),
-    (lambda client, ids: replace(client, [1, 2, 3, *ids[3:]]), True),
-    (lambda client, ids: replace(client, ["*"] * 3000), True),
-    (lambda client, ids: client.xdel("scores", ids[2]), False),
-    (lambda client, ids: client.xtrim("scores", minid=ids[3], approximate=False), False),
-    (lambda client, ids: client.xdel("scores", ids[1]), False),
-    (lambda client, ids: client.xtrim("scores", minid=ids[4], approximate=False), True),
-    (lambda client, ids: client.xdel("scores", ids[4]), True),
-    (lambda client, ids: client.delete("scores"), True)])
+@pytest.mark.parametrize(
+    "remove, is_lost",
+    [
+        (lambda client, ids: replace(client, ids), True),
+        (lambda client, ids: replace(client, [1, 2, 3]), True),
+        (lambda client, ids: replace(client, [1, 2, 3, *ids[3:]]), True),
+        (lambda client, ids: replace(client, ["*"] * 3000), True),
+        (lambda client, ids: client.xdel("scores", ids[2]), False),
+        (lambda client, ids: client.xtrim("scores", minid=ids[3], approximate=False), False),
+        (lambda client, ids: client.xdel("scores", ids[1]), False),
+        (lambda client, ids: client.xtrim("scores", minid=ids[4], approximate=False), True),
+        (lambda client, ids: client.xdel("scores", ids[4]), True),
+        (lambda client, ids: client.delete("scores"), True),
+    ],
+)
 def test_a_job_fails_if_unread_entries_are_gone(tmp_path, cluster, client, remove, is_lost):
     """The job has read the first three entries when it stops."""
     with Workers(cluster, tmp_path) as workers:
@@ -178,7 +217,10 @@ def test_cancel_prints_the_state_of_the_job(tmp_path, cluster):
 def test_a_later_entry_does_not_hide_the_deletion_of_an_unread_entry(tmp_path, cluster, client):
     """The function runs between the first page of entries and the second."""
     ids = add(client, "in", [{"n": n} for n in range(20_000)])
-    done = run(cluster, tmp_path, f"""
+    done = run(
+        cluster,
+        tmp_path,
+        f"""
 CREATE FUNCTION f(n BIGINT) RETURNS BIGINT LANGUAGE python AS $$
 import redis
 def f(n):
@@ -189,14 +231,18 @@ def f(n):
     return n
 $$;
 CREATE TABLE t (n BIGINT) WITH (connector = 'stream', stream = 'in', stop = 'latest');
-SELECT max(f(n)) FROM t;""")
+SELECT max(f(n)) FROM t;""",
+    )
     assert done.returncode == 1 and "before the job read them" in done.stderr, done.stderr
 
 
 def test_a_new_job_begins_with_the_oldest_entry_of_a_capped_stream(tmp_path, cluster, client):
     """The function trims the stream after the job has opened it, and before its first read."""
     add(client, "z", [{"n": n} for n in range(5)])
-    done = run(cluster, tmp_path, f"""
+    done = run(
+        cluster,
+        tmp_path,
+        f"""
 CREATE FUNCTION f(n BIGINT) RETURNS BIGINT LANGUAGE python AS $$
 import redis
 def f(n):
@@ -205,32 +251,52 @@ $$;
 CREATE TABLE a (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 1);
 CREATE TABLE z (n BIGINT) WITH (connector = 'stream', stop = 'latest');
 SELECT f(n) AS trimmed FROM a;
-FROM z;""")
+FROM z;""",
+    )
     assert done.stdout.split() == ['{"trimmed":3}', '{"n":3}', '{"n":4}'], done.stderr
 
 
 @pytest.mark.parametrize("connector", ["stream", "hash"])
 def test_rows_replayed_from_a_checkpoint_keep_their_original_columns(
-        tmp_path, cluster, client, connector):
+    tmp_path, cluster, client, connector
+):
     """A restart writes these rows again, even if the script has other columns by then."""
     add(client, "in", [{"n": n} for n in range(2100)])  # the last checkpoint has the second page
     for columns in ("n, 2 AS old", "n, 3 AS new, 4 AS more"):
-        done = run(cluster, tmp_path, f"""
+        done = run(
+            cluster,
+            tmp_path,
+            f"""
           CREATE TABLE t (n BIGINT) WITH (connector = 'stream', stream = 'in', stop = 'latest');
           CREATE MATERIALIZED VIEW o WITH (connector = '{connector}') AS
             SELECT {columns} FROM t;""",
-                   "--checkpoints", "state", "--interval", "3600000")
+            "--checkpoints",
+            "state",
+            "--interval",
+            "3600000",
+        )
         assert done.returncode == 0, done.stderr
     last = client.hgetall("o:2099") or client.xrevrange("o", count=1)[0][1]
     assert last == {"n": "2099", "old": "2"} and client.xlen("o") in (0, 2100)
 
 
 def test_typed_values_round_trip_through_redis_stream_and_hash_fields(tmp_path, cluster, client):
-    entry = {"id": "7", "text": 'a,"b"\n1', "digits": "007", "empty": "", "ok": "true", "x": "1.5",
-             "tags": '["a","b"]', "seen": "2026-01-01 10:00:00"}
+    entry = {
+        "id": "7",
+        "text": 'a,"b"\n1',
+        "digits": "007",
+        "empty": "",
+        "ok": "true",
+        "x": "1.5",
+        "tags": '["a","b"]',
+        "seen": "2026-01-01 10:00:00",
+    }
     client.xadd("in", {**entry, "unused": b"\xff"}, id="5000-1")
     client.hset("h:7", "stale", 1)
-    done = run(cluster, tmp_path, """
+    done = run(
+        cluster,
+        tmp_path,
+        """
       CREATE TABLE t (id INT, text VARCHAR, digits VARCHAR, empty VARCHAR, ok BOOLEAN, x DOUBLE,
                       tags VARCHAR[], seen TIMESTAMP, missing INT,
                       entry AS (_key), added AS (_timestamp))
@@ -239,7 +305,8 @@ def test_typed_values_round_trip_through_redis_stream_and_hash_fields(tmp_path, 
       CREATE MATERIALIZED VIEW h WITH (connector = 'hash', ttl = 1000) AS FROM t;
       CREATE MATERIALIZED VIEW z
         WITH (connector = 'sorted_set', key = 'concat(''z:'', id)', member = 'digits',
-              score = 'x') AS FROM t;""")
+              score = 'x') AS FROM t;""",
+    )
     assert done.returncode == 0, done.stderr
     entry.update(entry="5000-1", added="1970-01-01 00:00:05")
     assert client.xrange("s")[0][1] == client.hgetall("h:7") == entry
@@ -248,25 +315,45 @@ def test_typed_values_round_trip_through_redis_stream_and_hash_fields(tmp_path, 
 
 def test_large_entries_are_read_in_smaller_pages(tmp_path, cluster, client):
     add(client, "big", [{"text": "x" * 1_000_000}] * 20)
-    done = run(cluster, tmp_path, """
+    done = run(
+        cluster,
+        tmp_path,
+        """
       CREATE TABLE big (text VARCHAR) WITH (connector = 'stream', stop = 'latest');
-      SELECT length(text) AS n FROM big;""")
+      SELECT length(text) AS n FROM big;""",
+    )
     assert done.stdout == '{"n":1000000}\n' * 20, done.stderr
 
 
-@pytest.mark.parametrize("script, said", [
-    ("CREATE MATERIALIZED VIEW z WITH (connector = 'sorted_set') AS SELECT 'a', 9007199254740993",
-     "too large to be stored exactly"),
-    ("CREATE MATERIALIZED VIEW z WITH (connector = 'sorted_set') AS SELECT 'a', 'nan'::DOUBLE",
-     "must not be NaN"),
-    ("CREATE MATERIALIZED VIEW s WITH (connector = 'stream') AS SELECT NULL::INT", "needs a field"),
-    ("CREATE MATERIALIZED VIEW text WITH (connector = 'sorted_set') AS SELECT 'a', 1", "WRONGTYPE"),
-    ("CREATE MATERIALIZED VIEW text WITH (connector = 'stream') AS SELECT 1", "WRONGTYPE"),
-    ("CREATE TABLE text (n INT) WITH (connector = 'stream'); FROM text", "WRONGTYPE"),
-    ("CREATE TABLE h (n INT) WITH (connector = 'hash'); FROM h", "cannot be used as a source"),
-    ("CREATE TABLE a (n INT) WITH (connector = 'queue'); FROM a;"
-     "CREATE TABLE b (n INT) WITH (connector = 'queue', queue = 'a'); FROM b",
-     "reads the queue a")])
+@pytest.mark.parametrize(
+    "script, said",
+    [
+        (
+            "CREATE MATERIALIZED VIEW z WITH (connector = 'sorted_set') AS SELECT 'a', 9007199254740993",
+            "too large to be stored exactly",
+        ),
+        (
+            "CREATE MATERIALIZED VIEW z WITH (connector = 'sorted_set') AS SELECT 'a', 'nan'::DOUBLE",
+            "must not be NaN",
+        ),
+        (
+            "CREATE MATERIALIZED VIEW s WITH (connector = 'stream') AS SELECT NULL::INT",
+            "needs a field",
+        ),
+        (
+            "CREATE MATERIALIZED VIEW text WITH (connector = 'sorted_set') AS SELECT 'a', 1",
+            "WRONGTYPE",
+        ),
+        ("CREATE MATERIALIZED VIEW text WITH (connector = 'stream') AS SELECT 1", "WRONGTYPE"),
+        ("CREATE TABLE text (n INT) WITH (connector = 'stream'); FROM text", "WRONGTYPE"),
+        ("CREATE TABLE h (n INT) WITH (connector = 'hash'); FROM h", "cannot be used as a source"),
+        (
+            "CREATE TABLE a (n INT) WITH (connector = 'queue'); FROM a;"
+            "CREATE TABLE b (n INT) WITH (connector = 'queue', queue = 'a'); FROM b",
+            "reads the queue a",
+        ),
+    ],
+)
 def test_an_invalid_job_is_refused_with_a_reason(tmp_path, cluster, client, script, said):
     client.set("text", "x")
     done = run(cluster, tmp_path, script)
@@ -300,6 +387,7 @@ def test_a_resubmitted_job_does_not_renew_the_lock_on_its_previous_queue(tmp_pat
     def holder(queue):
         fields = client.execute_command("LOCK.INFO", f"stream/queue/{queue}") or []
         return str(fields).partition("stream/default/moving")[2].partition("'")[0]
+
     with Workers(cluster, tmp_path) as workers:
         workers.start()
         for queue in ("first", "second"):
@@ -315,7 +403,11 @@ def test_a_job_restart_moves_no_messages_to_the_dead_letter_queue(tmp_path, clus
     client.execute_command("QUEUE.PRODUCEMANY", "fragile", *['{"n": 1}'] * 100)
     with Workers(cluster, tmp_path) as workers:
         workers.start("--python", sys.executable)
-        submit(cluster, tmp_path, "fragile", f"""
+        submit(
+            cluster,
+            tmp_path,
+            "fragile",
+            f"""
 CREATE FUNCTION f(n BIGINT) RETURNS BIGINT LANGUAGE python AS $$
 import os
 def f(n):
@@ -323,7 +415,9 @@ def f(n):
         os.mkdir("{tmp_path}/crashed")
         os._exit(1)
     return n
-$$;""" + counting("fragile", "f", "f(n)"))
+$$;"""
+            + counting("fragile", "f", "f(n)"),
+        )
         wait_until(lambda: client.get("f:all") == "100", within=30)
         assert status(cluster, "fragile")["attempt"] > 1
 
@@ -334,9 +428,21 @@ def test_an_export_reports_that_it_cannot_write(tmp_path, cluster, client):
         submit(cluster, tmp_path, "copy", COPY)
         wait_until(lambda: status(cluster, "copy").get("checkpoint"))
         (tmp_path / "state/job.sql").mkdir(parents=True)
-        done = subprocess.run([BINARY, "stream", "export", "copy", "--to", tmp_path / "state",
-                               "--cluster", workers.nodes],
-                              capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            [
+                BINARY,
+                "stream",
+                "export",
+                "copy",
+                "--to",
+                tmp_path / "state",
+                "--cluster",
+                workers.nodes,
+            ],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
     assert done.returncode == 1 and "cannot write" in done.stderr and client.ping()
 
 
@@ -351,9 +457,12 @@ def test_a_job_has_only_the_rights_of_its_token(tmp_path, monkeypatch):
         names = itertools.count()
 
         def run_with(script, *grants):
-            monkeypatch.setenv("QUORATE_TOKEN", token_of(
-                node, f"job{next(names)}", *(f"--grant={grant}" for grant in grants)))
+            monkeypatch.setenv(
+                "QUORATE_TOKEN",
+                token_of(node, f"job{next(names)}", *(f"--grant={grant}" for grant in grants)),
+            )
             return run(secured, tmp_path, script)
+
         copy = """
           CREATE TABLE t (n INT) WITH (connector = 'stream', stream = 'in', stop = 'latest');
           CREATE MATERIALIZED VIEW out WITH (connector = 'stream') AS FROM t;"""
@@ -367,8 +476,20 @@ def test_a_job_has_only_the_rights_of_its_token(tmp_path, monkeypatch):
             assert done.returncode == 0 and root.xlen("out") == 1, done.stderr
 
             # Without the option keyspace, both connectors use the home keyspace of the token.
-            subprocess.run([BINARY, "keyspace", "create", "shop", "--token", ROOT, "--node",
-                            f"127.0.0.1:{node.http}"], check=True, timeout=60)
+            subprocess.run(
+                [
+                    BINARY,
+                    "keyspace",
+                    "create",
+                    "shop",
+                    "--token",
+                    ROOT,
+                    "--node",
+                    f"127.0.0.1:{node.http}",
+                ],
+                check=True,
+                timeout=60,
+            )
             token = token_of(node, "shop", "--grant=writer", "--keyspace=shop")
             monkeypatch.setenv("QUORATE_TOKEN", token)
             with redis.Redis(port=node.resp, password=token) as shop:
@@ -378,6 +499,9 @@ def test_a_job_has_only_the_rights_of_its_token(tmp_path, monkeypatch):
             assert root.xlen("out") == 1
 
             root.execute_command("QUEUE.PRODUCE", "q", '{"n": 1}')
-            done = run_with("CREATE TABLE q (n INT) WITH (connector = 'queue'); FROM q LIMIT 1;",
-                            "writer:queue:q", "writer:lock:stream/")
+            done = run_with(
+                "CREATE TABLE q (n INT) WITH (connector = 'queue'); FROM q LIMIT 1;",
+                "writer:queue:q",
+                "writer:lock:stream/",
+            )
             assert "quorate queue configure q --deliveries-max 0" in done.stderr

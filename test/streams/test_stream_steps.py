@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Python steps that keep state and timers, make many calls at once, fail, or are slow."""
+
 import collections
 import contextlib
 import datetime
@@ -25,11 +26,22 @@ PAUSE = datetime.timedelta(seconds=20)
 
 def events_of(job, directory, events, **options):
     """Returns a stream of events, each of which is (key, seconds, value)."""
-    (directory / "events").write_text("".join(
-        json.dumps({"k": key, "at": str(BEGIN + datetime.timedelta(seconds=at)), "v": value}) + "\n"
-        for key, at, value in events))
-    return job.source("events", {"k": int, "at": datetime.datetime, "v": int}, time="at", delay=5,
-                      connector="file", path=directory / "events", **options)
+    (directory / "events").write_text(
+        "".join(
+            json.dumps({"k": key, "at": str(BEGIN + datetime.timedelta(seconds=at)), "v": value})
+            + "\n"
+            for key, at, value in events
+        )
+    )
+    return job.source(
+        "events",
+        {"k": int, "at": datetime.datetime, "v": int},
+        time="at",
+        delay=5,
+        connector="file",
+        path=directory / "events",
+        **options,
+    )
 
 
 def collected(stream):
@@ -85,17 +97,25 @@ def test_a_keyed_function_sees_rows_and_timers_in_event_time_order(tmp_path, par
 def test_the_state_and_the_timers_of_a_keyed_function_survive_kills(tmp_path):
     """The state is large enough for incremental checkpoints. The source is too slow to end before
     the last run."""
+
     def start(rate):
         job = streams.Job("killed")
         events = job.source(
-            "events", {"k": int, "at": datetime.datetime, "v": int}, time="at",
-            connector="generator", rows=30_000, rows_per_second=rate,
+            "events",
+            {"k": int, "at": datetime.datetime, "v": int},
+            time="at",
+            connector="generator",
+            rows=30_000,
+            rows_per_second=rate,
             values="CASE WHEN n % 2 = 0 THEN n * n % 23 ELSE n % 4001 END, "
-                   "TIMESTAMP '2026-01-01' + to_seconds(n), n")
+            "TIMESTAMP '2026-01-01' + to_seconds(n), n",
+        )
         bursts(events).sink("out", connector="file", path="out")
         (tmp_path / "job.sql").write_text(job.sql())
-        return subprocess.Popen([ENGINE, "run", "--checkpoints", "state", "--interval", "20",
-                                 "job.sql"], cwd=tmp_path)
+        return subprocess.Popen(
+            [ENGINE, "run", "--checkpoints", "state", "--interval", "20", "job.sql"], cwd=tmp_path
+        )
+
     out = tmp_path / "out"
     out.touch()
     for lines in (500, 2500, 4000):
@@ -104,7 +124,8 @@ def test_the_state_and_the_timers_of_a_keyed_function_survive_kills(tmp_path):
             process.kill()
     assert start(1_000_000).wait(120) == 0
     assert sorted(tuple(json.loads(line).values()) for line in out.read_text().splitlines()) == (
-        bursts_of([(n % 4001 if n % 2 else n * n % 23, n, n) for n in range(30_000)]))
+        bursts_of([(n % 4001 if n % 2 else n * n % 23, n, n) for n in range(30_000)])
+    )
 
 
 def count_rows(row, context):
@@ -137,25 +158,37 @@ def keep_lock(_, context):
     context.state["lock"] = threading.Lock()
 
 
-@pytest.mark.parametrize("step, error", [
-    (keep_lock, r"state\['lock'\] cannot be pickled"),
-    (count_rows, "needs a function on_timer"),
-    (lambda row, context: [{"x": 1}], "has no field 'x'"),
-    (lambda row, context: context.state["x"], "KeyError: 'x'.*<key 7 at 2026-01-01 00:00:00>")])
+@pytest.mark.parametrize(
+    "step, error",
+    [
+        (keep_lock, r"state\['lock'\] cannot be pickled"),
+        (count_rows, "needs a function on_timer"),
+        (lambda row, context: [{"x": 1}], "has no field 'x'"),
+        (lambda row, context: context.state["x"], "KeyError: 'x'.*<key 7 at 2026-01-01 00:00:00>"),
+    ],
+)
 def test_an_error_of_a_keyed_function_fails_the_job(tmp_path, step, error):
     stream = events_of(streams.Job("wrong"), tmp_path, [(7, 0, 1)]).key_by("k")
     with pytest.raises(streams.JobFailed, match="(?s)" + error):
         collected(stream.process(step, {"k": int, "n": int}))
 
 
-@pytest.mark.parametrize("query", [
-    "SELECT f(at, k) FROM e", "SELECT k, unnest(f(at, k)) FROM e",
-    "SELECT unnest(f(at + INTERVAL 1 DAY, k)) FROM e",
-    "SELECT unnest(f(at, k)) FROM (SELECT max(at) AS at, k FROM e GROUP BY k)"])
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT f(at, k) FROM e",
+        "SELECT k, unnest(f(at, k)) FROM e",
+        "SELECT unnest(f(at + INTERVAL 1 DAY, k)) FROM e",
+        "SELECT unnest(f(at, k)) FROM (SELECT max(at) AS at, k FROM e GROUP BY k)",
+    ],
+)
 def test_a_keyed_function_in_another_place_is_refused(tmp_path, query):
-    done = run(tmp_path, function("f(t TIMESTAMP, k INT) RETURNS INT[]", "pass", "keyed = true")
-               + "CREATE TABLE e (k INT, \"at\" TIMESTAMP) WITH (connector = 'stdin', "
-               "watermark = '\"at\"');" + query.replace("at", '"at"'))
+    done = run(
+        tmp_path,
+        function("f(t TIMESTAMP, k INT) RETURNS INT[]", "pass", "keyed = true")
+        + "CREATE TABLE e (k INT, \"at\" TIMESTAMP) WITH (connector = 'stdin', "
+        "watermark = '\"at\"');" + query.replace("at", '"at"'),
+    )
     assert done.returncode == 1 and "must be called as SELECT unnest" in done.stderr, done.stderr
 
 
@@ -178,7 +211,8 @@ def test_concurrent_calls_overlap_up_to_their_limit_and_keep_the_order_of_a_key(
     done = run(tmp_path, NUMBERS.format(3000) + MEETING + "SELECT n, meet(n, n % 20) AS m FROM t")
     found = [json.loads(line) for line in done.stdout.splitlines()]
     assert [(row["n"], row["m"][0]) for row in found] == [
-        (n, max(n - 20, -1)) for n in range(3000)], done.stderr
+        (n, max(n - 20, -1)) for n in range(3000)
+    ], done.stderr
     assert max(row["m"][1] for row in found) == 8
 
 
@@ -188,9 +222,14 @@ def halve(row):
     return {**row, "v": "ten" if row["v"] == 10 else row["v"] // 2}
 
 
-@pytest.mark.parametrize("step", [
-    lambda rows: rows.map(halve), lambda rows: rows.key_by("k").map(halve, concurrency=4),
-    lambda rows: rows.flat_map(lambda row: [halve(row)], concurrency=4)])
+@pytest.mark.parametrize(
+    "step",
+    [
+        lambda rows: rows.map(halve),
+        lambda rows: rows.key_by("k").map(halve, concurrency=4),
+        lambda rows: rows.flat_map(lambda row: [halve(row)], concurrency=4),
+    ],
+)
 def test_the_rows_on_which_a_step_fails_go_to_another_sink(tmp_path, step):
     job = streams.Job("letters")
     events = events_of(job, tmp_path, [(n % 3, n, n) for n in range(12)])
@@ -198,8 +237,10 @@ def test_the_rows_on_which_a_step_fails_go_to_another_sink(tmp_path, step):
     halved.map(lambda row: row).sink("good", connector="file", path=tmp_path / "good")
     halved.failures().sink("bad", connector="file", path=tmp_path / "bad")
     job.run(program=BINARY)
-    good, bad = ([json.loads(line) for line in (tmp_path / name).read_text().splitlines()]
-                 for name in ("good", "bad"))
+    good, bad = (
+        [json.loads(line) for line in (tmp_path / name).read_text().splitlines()]
+        for name in ("good", "bad")
+    )
     assert [row["v"] for row in good] == [0, 1, 2, 3, 4]
     errors = {row["v"]: row["error"] for row in bad}
     assert "does not fit the columns" in errors.pop(10)
@@ -216,9 +257,12 @@ def test_submit_refuses_a_malformed_runner(tmp_path):
 @pytest.mark.soak
 def test_the_timeout_applies_to_each_call_and_not_to_a_batch(tmp_path):
     """The window passes all its rows on at once."""
-    done = run(tmp_path, NUMBERS.format(100) + function(
-        "f(x BIGINT) RETURNS BIGINT", "time.sleep(0.05); return x", "timeout = 2")
-        + "SELECT sum(f(n)) FROM (SELECT unnest(list(n)) AS n FROM t)")
+    done = run(
+        tmp_path,
+        NUMBERS.format(100)
+        + function("f(x BIGINT) RETURNS BIGINT", "time.sleep(0.05); return x", "timeout = 2")
+        + "SELECT sum(f(n)) FROM (SELECT unnest(list(n)) AS n FROM t)",
+    )
     assert rows(done) == [(4950,)]
 
 
@@ -236,8 +280,9 @@ def test_a_slow_step_commits_rows_before_it_has_worked_through_a_full_batch(tmp_
     numbers.flat_map(slow_then_stuck).sink("out", connector="file", path=out)
     (tmp_path / "job.sql").write_text(job.sql())
     out.touch()
-    with subprocess.Popen([ENGINE, "run", "--checkpoints", "state", "--interval", "20", "job.sql"],
-                          cwd=tmp_path) as process:
+    with subprocess.Popen(
+        [ENGINE, "run", "--checkpoints", "state", "--interval", "20", "job.sql"], cwd=tmp_path
+    ) as process:
         try:
             wait_until(lambda: out.read_text().count("\n") >= 30)
         finally:
@@ -259,11 +304,17 @@ def report(context):
 def test_keys_that_have_left_the_cache_of_python_are_loaded_again():
     job, keys = streams.Job("many"), 55_000
     events = job.source(
-        "events", {"k": int, "at": datetime.datetime, "v": int}, time="at", connector="generator",
-        rows=2 * keys, values=f"CASE WHEN n % {keys} < 70 THEN 0 ELSE n % {keys} END, "
-                              "TIMESTAMP '2026-01-01' + to_seconds(n), n")
-    found = collected(events.key_by("k").process(remember, {"k": int, "state": str},
-                                                 on_timer=report))
+        "events",
+        {"k": int, "at": datetime.datetime, "v": int},
+        time="at",
+        connector="generator",
+        rows=2 * keys,
+        values=f"CASE WHEN n % {keys} < 70 THEN 0 ELSE n % {keys} END, "
+        "TIMESTAMP '2026-01-01' + to_seconds(n), n",
+    )
+    found = collected(
+        events.key_by("k").process(remember, {"k": int, "state": str}, on_timer=report)
+    )
     large = repr([(n % 50, 4 if n >= 50 else 2) for n in range(20, 70)])
     assert sorted(found) == [(0, large)] * 2 + [(k, repr([(k % 50, 2)])) for k in range(70, keys)]
 
@@ -272,10 +323,18 @@ def test_rows_that_wait_for_the_watermark_are_checkpointed_once(tmp_path):
     """Once 100,000 rows wait, a checkpoint is much smaller than they are."""
     job, sizes = streams.Job("waiting"), {}
     columns = {"k": int, "at": datetime.datetime, "v": int}
-    old, new = (job.source(name, columns, time="at", delay=86_400, connector="generator", **options,
-                           values="n, TIMESTAMP '2026-01-01' + to_milliseconds(n), n")
-                for name, options in [("old", {"rows": 100_000}),
-                                      ("new", {"rows_per_second": 1000})])
+    old, new = (
+        job.source(
+            name,
+            columns,
+            time="at",
+            delay=86_400,
+            connector="generator",
+            **options,
+            values="n, TIMESTAMP '2026-01-01' + to_milliseconds(n), n",
+        )
+        for name, options in [("old", {"rows": 100_000}), ("new", {"rows_per_second": 1000})]
+    )
     bursts(old.union(new)).sink("out", connector="file", path="out")
     (tmp_path / "job.sql").write_text(job.sql())
 
@@ -284,8 +343,10 @@ def test_rows_that_wait_for_the_watermark_are_checkpointed_once(tmp_path):
             with contextlib.suppress(FileNotFoundError):
                 sizes[file.name] = file.stat().st_size
         return sum(sizes.values()) > 5_000_000 and statistics.median(sizes.values()) < 500_000
-    with subprocess.Popen([ENGINE, "run", "--checkpoints", "state", "--interval", "100", "job.sql"],
-                          cwd=tmp_path) as process:
+
+    with subprocess.Popen(
+        [ENGINE, "run", "--checkpoints", "state", "--interval", "100", "job.sql"], cwd=tmp_path
+    ) as process:
         try:
             wait_until(has_small_checkpoint)
         finally:

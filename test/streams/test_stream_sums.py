@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Sums and counts over large groups of a changing table, which are not recomputed at a change."""
+
 import contextlib
 import json
 import random
@@ -21,16 +22,24 @@ COLUMNS = "id BIGINT PRIMARY KEY, k VARCHAR, n BIGINT, m DECIMAL(9, 2)"
 def changing_table(directory, query):
     """Yields the process, and a function that sends changes and waits for an expected result."""
     (directory / "job.sql").write_text(
-        f"CREATE TABLE t ({COLUMNS}) WITH (connector = 'stdin', changes = 'upsert'); {query}")
+        f"CREATE TABLE t ({COLUMNS}) WITH (connector = 'stdin', changes = 'upsert'); {query}"
+    )
     lines = []
-    with subprocess.Popen([ENGINE, "run", "job.sql"], cwd=directory, text=True,
-                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as job:
+    with subprocess.Popen(
+        [ENGINE, "run", "job.sql"],
+        cwd=directory,
+        text=True,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as job:
+
         def send(changes, expected):
             job.stdin.write("".join(json.dumps(one) + "\n" for one in changes))
             job.stdin.flush()
             while (found := current_rows(lines)) != dict.fromkeys(expected, 1):
                 lines.append(job.stdout.readline())
                 assert lines[-1], f"the result is {found}, not {expected}"
+
         timeout = threading.Timer(120, job.kill)
         timeout.start()
         try:
@@ -42,18 +51,31 @@ def changing_table(directory, query):
 
 @pytest.mark.parametrize("key, group_by", [("k", "GROUP BY k"), ("0", "")])
 def test_incremental_sums_match_sqlite_after_each_change(tmp_path, key, group_by):
-    query = (f"SELECT {key}, count(*), count(m), sum(n), sum(m), sum(n) FILTER (WHERE id < 2) "
-             f"FROM t {group_by}")
+    query = (
+        f"SELECT {key}, count(*), count(m), sum(n), sum(m), sum(n) FILTER (WHERE id < 2) "
+        f"FROM t {group_by}"
+    )
     chance, batch = random.Random(1), sqlite3.connect(":memory:")
     batch.execute(f"CREATE TABLE t ({COLUMNS})")
-    steps = [(range(9000), 0), *[([number % 3], 0.3) for number in range(40)],
-             *[(chance.sample(range(9000), 900), 0.2) for _ in range(8)],
-             (range(9000), 1), ([1], 0)]
+    steps = [
+        (range(9000), 0),
+        *[([number % 3], 0.3) for number in range(40)],
+        *[(chance.sample(range(9000), 900), 0.2) for _ in range(8)],
+        (range(9000), 1),
+        ([1], 0),
+    ]
     with changing_table(tmp_path, query) as (_, send):
         for ids, deleted_share in steps:
-            changes = [{"id": i, "k": chance.choice(["a", None]), "n": chance.randint(-2, 2),
-                        "m": chance.choice([None, 0, 0.25, -0.25]) if i < 3 else None,
-                        "_deleted": chance.random() < deleted_share} for i in ids]
+            changes = [
+                {
+                    "id": i,
+                    "k": chance.choice(["a", None]),
+                    "n": chance.randint(-2, 2),
+                    "m": chance.choice([None, 0, 0.25, -0.25]) if i < 3 else None,
+                    "_deleted": chance.random() < deleted_share,
+                }
+                for i in ids
+            ]
             batch.executemany("REPLACE INTO t VALUES (:id, :k, :n, :m)", changes)
             batch.executemany("DELETE FROM t WHERE id = :id AND :_deleted", changes)
             send(changes, batch.execute(query).fetchall())

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A real Redis server, as the backing store of a cache region."""
+
 import shutil
 import subprocess
 import time
@@ -21,9 +22,22 @@ class RedisServer:
 
     def start(self):
         self.process = subprocess.Popen(
-            ["redis-server", "--port", str(self.port), "--dir", str(self.directory), "--save", "",
-             "--appendonly", "yes", "--appendfsync", "always"],
-            executable=REDIS, stdout=subprocess.DEVNULL)
+            [
+                "redis-server",
+                "--port",
+                str(self.port),
+                "--dir",
+                str(self.directory),
+                "--save",
+                "",
+                "--appendonly",
+                "yes",
+                "--appendfsync",
+                "always",
+            ],
+            executable=REDIS,
+            stdout=subprocess.DEVNULL,
+        )
         self.client = redis.Redis(port=self.port)
         for _ in range(300):
             try:

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Takes backups and archives with the command line, and reads what a cluster holds."""
+
 import json
 import os
 import subprocess
@@ -14,8 +15,13 @@ from workers import nodes_of
 
 
 def run(cluster, *words, stdin=None):
-    return subprocess.run([BINARY, *words, "--node", nodes_of(cluster)], input=stdin,
-                          capture_output=True, timeout=120, check=False)
+    return subprocess.run(
+        [BINARY, *words, "--node", nodes_of(cluster)],
+        input=stdin,
+        capture_output=True,
+        timeout=120,
+        check=False,
+    )
 
 
 def http_to(cluster):
@@ -52,7 +58,10 @@ def follow(cluster, directory, *flags, environment=None):
     """Starts an archiver that runs until it is killed."""
     return subprocess.Popen(
         [BINARY, "backup", "follow", str(directory), *flags, "--node", nodes_of(cluster)],
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env={**os.environ, **(environment or {})})
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        env={**os.environ, **(environment or {})},
+    )
 
 
 def catch_up(cluster, directory, *flags):
@@ -77,8 +86,10 @@ def write(http, method, path, **more):
 def moment(cluster):
     """Returns a time after all acknowledged writes and before all later ones."""
     with http_to(cluster) as http:
+
         def now():
             return write(http, "GET", "/cluster/backup/position")["at_ms"]
+
         # The clocks of the leaders may differ a little.
         at_ms = now() + 20
         wait_until(lambda: now() > at_ms + 20)
@@ -87,9 +98,11 @@ def moment(cluster):
 
 def wait_until_archived(cluster, archive, at):
     """An archiver is still running, so the archive may end in the middle of a change."""
+
     def is_there():
         said = run(cluster, "backup", "verify", str(archive), "--json").stdout.splitlines()
         return said and json.loads(said[-1])["to_ms"] >= float(at[1:]) * 1000
+
     wait_until(is_there)
 
 

@@ -3,6 +3,7 @@
 
 The clients run in a separate process, so that the test's own Python code cannot delay them.
 """
+
 import json
 import select
 import socket
@@ -25,8 +26,9 @@ class Bystanders:
         self.process, self.longest = None, None
 
     def __enter__(self):
-        self.process = subprocess.Popen(self.command, stdin=subprocess.PIPE, text=True,
-                                        stdout=subprocess.PIPE)
+        self.process = subprocess.Popen(
+            self.command, stdin=subprocess.PIPE, text=True, stdout=subprocess.PIPE
+        )
         assert self.process.stdout.readline() == "begun\n"
         return self
 
@@ -42,8 +44,9 @@ class _Client:
     def __init__(self, port):
         self.link = socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT)
         self.link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.request = (f"PUT /v1/kv/bystander{port}%7Bt%7D HTTP/1.1\r\nHost: a\r\n"
-                        "Content-Length: 1\r\n\r\nx").encode()
+        self.request = (
+            f"PUT /v1/kv/bystander{port}%7Bt%7D HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx"
+        ).encode()
         self.received, self.begun, self.longest, self.count = b"", 0.0, 0.0, 0
 
     def send(self):
@@ -89,8 +92,14 @@ def main(ports):
         for client in answered:
             client.send()
     # A request that is still pending counts with the time that it has waited so far.
-    print(json.dumps([{"longest": max(each.longest, each.wait()), "count": each.count}
-                      for each in clients.values()]))
+    print(
+        json.dumps(
+            [
+                {"longest": max(each.longest, each.wait()), "count": each.count}
+                for each in clients.values()
+            ]
+        )
+    )
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The checksum of Quorate's files and messages."""
+
 import struct
 
 

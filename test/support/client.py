@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """An HTTP client for one node. It keeps its connection open and follows the retry hints of
 errors."""
+
 import http.client
 import json
 import socket
@@ -32,7 +33,7 @@ class Answer:
         """Returns the server's retry hint: "no", "safe" or "with_key"."""
         try:
             return self.json()["error"]["retry"]
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return "with_key"  # not an error body of Quorate, so assume an unknown outcome
 
     def __repr__(self):
@@ -93,7 +94,7 @@ class Client:
                 answer = self.call(method, path, body, headers)
                 if answer.ok or answer.retry == "no" or time.monotonic() > deadline:
                     return answer
-            except (NotSent, Lost):
+            except NotSent, Lost:
                 if time.monotonic() > deadline:
                     raise
             time.sleep(0.05)

@@ -4,6 +4,7 @@
 Each node has a directory with its configuration, data and log. Nodes listen only on loopback, or
 inside a network namespace that the test has created.
 """
+
 import json
 import os
 import pathlib
@@ -17,7 +18,8 @@ import time
 from client import Client, Lost, NotSent
 
 BINARY = os.environ.get("QUORATE_BINARY") or str(
-    pathlib.Path(__file__).resolve().parents[2] / "build/release/quorate")
+    pathlib.Path(__file__).resolve().parents[2] / "build/release/quorate"
+)
 IS_SANITIZED = pathlib.Path(BINARY).parent.name in ("asan", "tsan")
 GROUPS = 4
 # Generous timeouts for a busy machine. A cluster is normally healthy within two seconds.
@@ -85,10 +87,13 @@ class Node:
     def configure(self, cluster, settings):
         """Writes the configuration file. `cluster` has the settings that create or join a
         cluster."""
-        sections = {"": {"node": self.number, "data": str(self.data)},
-                    "http": {"listen": f"{self.client_host}:{self.http}"},
-                    "resp": {"listen": f"{self.client_host}:{self.resp}"},
-                    "raft": {"listen": f"{self.host}:{self.raft}"}, "cluster": cluster}
+        sections = {
+            "": {"node": self.number, "data": str(self.data)},
+            "http": {"listen": f"{self.client_host}:{self.http}"},
+            "resp": {"listen": f"{self.client_host}:{self.resp}"},
+            "raft": {"listen": f"{self.host}:{self.raft}"},
+            "cluster": cluster,
+        }
         for name, value in {**SETTINGS, **settings}.items():
             section, _, key = name.rpartition(".")
             sections.setdefault(section, {})[key] = value(self.number) if callable(value) else value
@@ -118,8 +123,14 @@ class Node:
         environment = {k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")}
         environment.update({**ENVIRONMENT, **self.environment})
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment,
-                                            cwd=self.directory, stdin=subprocess.DEVNULL)
+            self.process = subprocess.Popen(
+                command,
+                stdout=log,
+                stderr=log,
+                env=environment,
+                cwd=self.directory,
+                stdin=subprocess.DEVNULL,
+            )
         self.paused = False
 
     def kill(self):
@@ -145,6 +156,7 @@ class Node:
     def client(self, timeout=5.0):
         if self.namespace:
             from network import open_socket_in
+
             client = Client(self.http, timeout, open_socket_in(self.namespace))
         else:
             client = Client(self.http, timeout)
@@ -158,7 +170,7 @@ class Node:
         try:
             answer = client.get("/cluster/status")
             return answer.json() if answer.ok else None
-        except (NotSent, Lost):
+        except NotSent, Lost:
             return None
         finally:
             client.close()
@@ -170,7 +182,7 @@ class Node:
         client = self.client()
         try:
             return client.get("/readyz").ok
-        except (NotSent, Lost):
+        except NotSent, Lost:
             return False
         finally:
             client.close()
@@ -190,8 +202,11 @@ class Cluster:
         self.nodes = {}
         for number in range(1, count + 1):
             self._make(number, (data or {}).get(number))
-        born = {"nodes": [n.address for n in self.nodes.values()], "groups": GROUPS,
-                "partitions": GROUPS}
+        born = {
+            "nodes": [n.address for n in self.nodes.values()],
+            "groups": GROUPS,
+            "partitions": GROUPS,
+        }
         for node in self.nodes.values():
             node.configure(born, self.settings)
 
@@ -261,6 +276,7 @@ class Cluster:
                     found.append(node)
                     return ""
             return f"nobody leads group {group}"
+
         self.wait(look, within)
         return found[0]
 
@@ -308,6 +324,7 @@ class Cluster:
                 goal.setdefault(group, max(each))
             late = {group: each for group, each in reached.items() if min(each) < goal[group]}
             return f"replicas are behind: {late}, wanted {goal}" if late else ""
+
         self.wait(look, within)
 
     def complaint(self, voters=None, reached=None):
@@ -356,8 +373,10 @@ def _group_complaint(group, statuses, voters):
     members = replicas[leaders[0]]
     everybody = sorted(members["voters"] + members["learners"])
     if everybody != sorted(replicas) or (voters and sorted(members["voters"]) != sorted(voters)):
-        return (f"voters are {members['voters']}, learners {members['learners']}, "
-                f"replicas are on {sorted(replicas)}")
+        return (
+            f"voters are {members['voters']}, learners {members['learners']}, "
+            f"replicas are on {sorted(replicas)}"
+        )
     if group != 0 and members["learners"]:
         return f"{members['learners']} still learn"
     return ""

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Podman with its own storage and configuration, for tests that run containers as root."""
+
 import json
 import os
 import pathlib
@@ -16,8 +17,14 @@ WITHIN = 180  # seconds; generous, because a busy machine starts containers slow
 
 def run(*command, **options):
     """Returns the output of a command, which must succeed."""
-    done = subprocess.run(list(map(str, command)), text=True, timeout=1800, capture_output=True,
-                          check=False, **options)
+    done = subprocess.run(
+        list(map(str, command)),
+        text=True,
+        timeout=1800,
+        capture_output=True,
+        check=False,
+        **options,
+    )
     assert done.returncode == 0, f"{done.args}\n{done.stdout}\n{done.stderr}"
     return done.stdout
 
@@ -65,9 +72,17 @@ class Podman:
             events_logger = "file"
             tmp_dir = "{self.folder}/tmp"
             """)
-        self.command = ["env", f"CONTAINERS_CONF={self.folder}/containers.conf", "podman",
-                        "--root", f"{self.folder}/root", "--runroot", f"{self.folder}/run",
-                        "--storage-driver", "overlay"]
+        self.command = [
+            "env",
+            f"CONTAINERS_CONF={self.folder}/containers.conf",
+            "podman",
+            "--root",
+            f"{self.folder}/root",
+            "--runroot",
+            f"{self.folder}/run",
+            "--storage-driver",
+            "overlay",
+        ]
 
     def __call__(self, *words, **options):
         return run(*self.command, *words, **options)

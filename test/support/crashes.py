@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Helpers for the tests of commands that run for long, or that crash a node."""
+
 import contextlib
 import socket
 import struct

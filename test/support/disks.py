@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Disks that are small enough for a test to fill them."""
+
 import subprocess
 
 import pytest
@@ -16,8 +17,13 @@ def small_disks(tmp_path):
     mounted = []
     for place in places:
         place.mkdir()
-        done = subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK}", "tmpfs", str(place)],
-                              capture_output=True, text=True, timeout=30, check=False)
+        done = subprocess.run(
+            ["mount", "-t", "tmpfs", "-o", f"size={DISK}", "tmpfs", str(place)],
+            capture_output=True,
+            text=True,
+            timeout=30,
+            check=False,
+        )
         if done.returncode == 0:
             mounted.append(place)
     if len(mounted) == len(places):
@@ -29,5 +35,8 @@ def small_disks(tmp_path):
 
 
 def small_cluster(directory, disks):
-    return Cluster(directory, settings={"storage.segment_bytes": "1MiB"},
-                   data={number: place / "data" for number, place in disks.items()})
+    return Cluster(
+        directory,
+        settings={"storage.segment_bytes": "1MiB"},
+        data={number: place / "data" for number, place in disks.items()},
+    )

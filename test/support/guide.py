@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Extracts examples from the reference, for tests that run them in their own environment."""
+
 import pathlib
 import re
 
@@ -16,11 +17,15 @@ def blocks(language, page):
 
 def check_kafka_examples(shell):
     """`shell` runs a script with the variables BROKERS and NODES, and returns its output."""
-    script, = (block for block in blocks("sh", "streams-python") if "kafka_samples" in block)
+    (script,) = (block for block in blocks("sh", "streams-python") if "kafka_samples" in block)
     lines = shell(script).splitlines()
     results = [line.split(" -> ") for line in lines if " -> " in line]
     assert [topic for topic, _ in results] == [
-        *["output-data"] * 2, "word-count-output", *["sensor-aggregates"] * 3,
-        *["unique-events"] * 2, "click-attribution"], lines
+        *["output-data"] * 2,
+        "word-count-output",
+        *["sensor-aggregates"] * 3,
+        *["unique-events"] * 2,
+        "click-attribution",
+    ], lines
     for shown in ('"n":6', '"temperature":21.5', "purchase", '"time_to_click_ms":2000'):
         assert shown in str(results), lines

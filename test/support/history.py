@@ -6,6 +6,7 @@ result. An operation without a response may have taken effect at any time after 
 The checker searches for an order that agrees with real time and with every result (the algorithm of
 Wing and Gong, with a cache of visited states). Keys are independent, so each is checked separately.
 """
+
 import math
 import threading
 import time

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs a local Kafka broker: for tests, for the benches, and for `./dev up --kafka`.
 
-    kafka_server.py install        downloads Kafka
-    kafka_server.py DIRECTORY      runs a broker on Kafka's usual port
+kafka_server.py install        downloads Kafka
+kafka_server.py DIRECTORY      runs a broker on Kafka's usual port
 """
+
 import os
 import pathlib
 import shutil
@@ -16,8 +17,9 @@ import time
 from cluster import free_port
 
 # Downloads are cached here between runs.
-FETCHED = pathlib.Path(os.environ.get("QUORATE_KAFKA")
-                       or pathlib.Path(__file__).resolve().parents[2] / "build/kafka")
+FETCHED = pathlib.Path(
+    os.environ.get("QUORATE_KAFKA") or pathlib.Path(__file__).resolve().parents[2] / "build/kafka"
+)
 USUAL_PORT = 9092
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 FETCH_WITHIN = 900
@@ -73,9 +75,20 @@ def jars():
         (FETCHED / "pom.xml").write_text(POM)
         try:
             done = subprocess.run(
-                ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=jars",
-                 "-DincludeScope=runtime"],
-                cwd=FETCHED, capture_output=True, text=True, timeout=FETCH_WITHIN, check=False)
+                [
+                    "mvn",
+                    "-q",
+                    "-B",
+                    "dependency:copy-dependencies",
+                    "-DoutputDirectory=jars",
+                    "-DincludeScope=runtime",
+                ],
+                cwd=FETCHED,
+                capture_output=True,
+                text=True,
+                timeout=FETCH_WITHIN,
+                check=False,
+            )
         except subprocess.TimeoutExpired:
             raise Missing(f"mvn fetched nothing within {FETCH_WITHIN} s") from None
         if done.returncode != 0:
@@ -88,20 +101,46 @@ class Server:
     """`listener` is a further listener, and `settings` are further lines of the configuration."""
 
     def __init__(self, directory, port=None, listener=None, settings=""):
-        self.java = ["java", "-Xms256m", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
-                     "-cp", f"{jars()}/*"]
+        self.java = [
+            "java",
+            "-Xms256m",
+            "-Xmx256m",
+            "-XX:+UseSerialGC",
+            "-XX:TieredStopAtLevel=1",
+            "-cp",
+            f"{jars()}/*",
+        ]
         self.port = port or free_port()
         self.address = f"127.0.0.1:{self.port}"
         directory.mkdir(exist_ok=True)
         self.properties = directory / "server.properties"
-        self.properties.write_text(PROPERTIES.format(
-            port=self.port, controller=free_port(), directory=directory,
-            more=f",{listener}" if listener else "") + settings)
+        self.properties.write_text(
+            PROPERTIES.format(
+                port=self.port,
+                controller=free_port(),
+                directory=directory,
+                more=f",{listener}" if listener else "",
+            )
+            + settings
+        )
         self.log = open(directory / "log", "ab")
         self.process = None
-        subprocess.run([*self.java, "kafka.tools.StorageTool", "format", "--ignore-formatted", "-t",
-                        CLUSTER_ID, "-c", self.properties], check=True, timeout=START_WITHIN,
-                       stdout=self.log, stderr=self.log)
+        subprocess.run(
+            [
+                *self.java,
+                "kafka.tools.StorageTool",
+                "format",
+                "--ignore-formatted",
+                "-t",
+                CLUSTER_ID,
+                "-c",
+                self.properties,
+            ],
+            check=True,
+            timeout=START_WITHIN,
+            stdout=self.log,
+            stderr=self.log,
+        )
 
     def is_ready(self):
         with socket.socket() as probe:
@@ -110,7 +149,9 @@ class Server:
     def start(self):
         self.process = subprocess.Popen(
             ["setpriv", "--pdeathsig", "KILL", *self.java, "kafka.Kafka", self.properties],
-            stdout=self.log, stderr=self.log)
+            stdout=self.log,
+            stderr=self.log,
+        )
         deadline = time.monotonic() + START_WITHIN
         while not self.is_ready():
             if self.process.poll() is not None or time.monotonic() > deadline:

@@ -5,6 +5,7 @@ Like an application, each client uses any node, keeps its connection open, and r
 Idempotency-Key when a response is lost. It also increments counters, whose sums reveal a retry that
 was applied twice or an acknowledged increment that was lost.
 """
+
 import itertools
 import random
 import threading
@@ -41,8 +42,9 @@ class Load:
         self._stop = threading.Event()
         self._values = itertools.count(1)
         self._errors = []
-        self._threads = [threading.Thread(target=self._guarded, args=(i,), daemon=True)
-                         for i in range(clients)]
+        self._threads = [
+            threading.Thread(target=self._guarded, args=(i,), daemon=True) for i in range(clients)
+        ]
 
     def __enter__(self):
         for thread in self._threads:
@@ -66,7 +68,8 @@ class Load:
         deadline = time.monotonic() + within
         while self.history.acknowledged("write") < goal:
             assert time.monotonic() < deadline, (
-                f"{self.history.acknowledged('write')} writes acknowledged, wanted {goal}")
+                f"{self.history.acknowledged('write')} writes acknowledged, wanted {goal}"
+            )
             time.sleep(0.05)
 
     def _guarded(self, number):
@@ -90,7 +93,8 @@ class Load:
             value = int(worker.get(counter.key) or b"0")
             assert counter.sure <= value <= counter.sure + counter.unsure, (
                 f"{counter.key} is {value}; {counter.sure} additions were acknowledged, "
-                f"{counter.unsure} more were tried")
+                f"{counter.unsure} more were tried"
+            )
         worker.close()
         wrong = self.history.check()
         for key, operations in wrong.items():
@@ -148,7 +152,8 @@ class _Worker:
             if answer is not None and answer.status in (200, 404):
                 value = answer.body.decode() if answer.ok else None
                 self._load.history.add(
-                    Operation(self._number, "read", key, value, begin, History.now()))
+                    Operation(self._number, "read", key, value, begin, History.now())
+                )
                 return
             if not required:
                 time.sleep(PAUSE_AFTER_FAILURE)
@@ -200,7 +205,7 @@ class _Worker:
             client = self._clients[self._target] = self._target.client(REQUEST_TIMEOUT)
         try:
             answer = client.call(method, path, body, headers)
-        except (NotSent, Lost):
+        except NotSent, Lost:
             self._target = None
             if strict:
                 raise

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Helpers for the lock tests: the Python client, and the command line for a given cluster."""
+
 import pathlib
 import subprocess
 import sys
@@ -27,5 +28,6 @@ def command_of(cluster, *words):
 
 
 def quorate_lock(cluster, *words, **options):
-    return subprocess.run(command_of(cluster, *words), capture_output=True, text=True, timeout=60,
-                          **options)
+    return subprocess.run(
+        command_of(cluster, *words), capture_output=True, text=True, timeout=60, **options
+    )

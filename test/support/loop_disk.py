@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Disks that lose unsynced data in a simulated power cut. Only root can create them."""
+
 import contextlib
 import fcntl
 import os
@@ -37,7 +38,8 @@ class Disk:
         self._root = os.open(self.path, os.O_RDONLY)
         device = os.fstat(self._root).st_dev
         self._backing = pathlib.Path(
-            f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/loop/backing_file")
+            f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/loop/backing_file"
+        )
         if not self._is_attached():  # shut_down() must never reach another file system
             raise OSError(f"{self.path} is not on {self.image}")
 

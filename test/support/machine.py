@@ -3,6 +3,7 @@
 
 A preloaded library (shims/machine.c) intercepts the calls to the C library.
 """
+
 import functools
 import mmap
 import pathlib
@@ -23,8 +24,24 @@ def _compiled():
         pytest.skip("not on this machine: a C compiler")
     with tempfile.TemporaryDirectory() as directory:
         target = pathlib.Path(directory) / "machine.so"
-        subprocess.run([compiler, "-x", "c", "-O1", "-Wall", "-Werror", "-shared", "-fPIC", "-o",
-                        target, SOURCE, "-ldl"], check=True, timeout=60)
+        subprocess.run(
+            [
+                compiler,
+                "-x",
+                "c",
+                "-O1",
+                "-Wall",
+                "-Werror",
+                "-shared",
+                "-fPIC",
+                "-o",
+                target,
+                SOURCE,
+                "-ldl",
+            ],
+            check=True,
+            timeout=60,
+        )
         return target.read_bytes()
 
 

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Changes the members of a cluster, and waits until the replicas are placed."""
+
 import pathlib
 import subprocess
 
@@ -20,14 +21,16 @@ def ask(cluster, method, path, body=None):
         finally:
             client.close()
         return "" if last[0].ok else f"{method} {path}: {last[0]}"
+
     cluster.wait(look)
     return last[0].json()
 
 
 def children(node):
     pid = node.process.pid
-    return {int(each) for each in
-            pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()}
+    return {
+        int(each) for each in pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    }
 
 
 def wait_until_spread(cluster, processes):
@@ -44,11 +47,14 @@ def wait_until_spread(cluster, processes):
             if active != wanted:
                 return f"the nodes are {status['nodes']}"
             voters = [group["voters"] for group in status["groups"]]
-            if ({voter for each in voters for voter in each} != wanted or
-                    any(2 * [voter % 1000 for voter in each].count(number) >= len(each)
-                        for each in voters for number in cluster.nodes)):
+            if {voter for each in voters for voter in each} != wanted or any(
+                2 * [voter % 1000 for voter in each].count(number) >= len(each)
+                for each in voters
+                for number in cluster.nodes
+            ):
                 return f"the voters are {voters}"
         return ""
+
     cluster.wait(look)
 
 
@@ -59,8 +65,13 @@ def start_machines(cluster, processes):
 
 
 def quorate(node, *words):
-    return subprocess.run([BINARY, *words, "--node", f"127.0.0.1:{node.http}"], capture_output=True,
-                          text=True, timeout=120, check=False)
+    return subprocess.run(
+        [BINARY, *words, "--node", f"127.0.0.1:{node.http}"],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
 
 
 def in_zones(names):
@@ -72,14 +83,17 @@ def wait_for_status(cluster, holds):
     def look():
         status = cluster.running()[0].status()
         return "" if status and holds(status) else f"the status is {status}"
+
     cluster.wait(look)
 
 
 def wait_for_line(cluster, node, line):
     """The command fails while a group has no leader."""
+
     def look():
         shown = quorate(node, "cluster", "status").stdout
         return "" if line in shown else shown or "there is no status"
+
     cluster.wait(look)
 
 

@@ -8,6 +8,7 @@ packets are dropped silently. Cutting both directions makes a partition.
 A client connects from inside the namespace of its node, so it reaches that node over loopback
 regardless of any partition.
 """
+
 import contextlib
 import ctypes
 import itertools
@@ -51,9 +52,11 @@ def inside(namespace):
 
 def open_socket_in(namespace):
     """Returns a function like socket.create_connection() that connects from inside a namespace."""
+
     def connect(address, timeout):
         with inside(namespace):
             return socket.create_connection(address, timeout)
+
     return connect
 
 
@@ -97,8 +100,22 @@ class Network:
         for number in range(1, self.count + 1):
             here = self.namespace(number)
             self._add(here)
-            _ip("-n", here, "link", "add", "eth0", "address", self._ethernet(number), "type",
-                "veth", "peer", "name", f"port{number}", "netns", switch)
+            _ip(
+                "-n",
+                here,
+                "link",
+                "add",
+                "eth0",
+                "address",
+                self._ethernet(number),
+                "type",
+                "veth",
+                "peer",
+                "name",
+                f"port{number}",
+                "netns",
+                switch,
+            )
             _ip("-n", switch, "link", "set", f"port{number}", "master", "bridge", "up")
             _ip("-n", here, "address", "add", f"{self.host(number)}/24", "dev", "eth0")
             _ip("-n", here, "link", "set", "eth0", "up")
@@ -118,8 +135,19 @@ class Network:
         self._made = []
 
     def _point(self, source, target, ethernet):
-        _ip("-n", self.namespace(source), "neighbour", "replace", self.host(target), "lladdr",
-            ethernet, "nud", "permanent", "dev", "eth0")
+        _ip(
+            "-n",
+            self.namespace(source),
+            "neighbour",
+            "replace",
+            self.host(target),
+            "lladdr",
+            ethernet,
+            "nud",
+            "permanent",
+            "dev",
+            "eth0",
+        )
 
     def drop(self, source, target):
         """Drops all packets from `source` to `target`, but not those in the other direction."""

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reads the Prometheus metrics of a node."""
+
 import contextlib
 import json
 import re

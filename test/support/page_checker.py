@@ -6,6 +6,7 @@ docs/internals/testing.md describes the code blocks and the comments that a page
 A page runs in one shell with a terminal, as a reader would run it. The shell has its own network,
 process and mount namespaces, so it can use the default ports and leaves no process behind.
 """
+
 import dataclasses
 import os
 import pathlib
@@ -28,20 +29,37 @@ OUTPUT_SECONDS_MAX = float(os.environ.get("QUORATE_PAGE_WAIT", 90))
 
 ELEMENT = re.compile(
     r"^ *<!-- (?P<name>run|file|not run|varies|retry|any order)(?:: (?P<value>.*?))? -->$"
-    r"|^(?P<indent> *)```(?P<language>\w*)\n(?P<body>.*?)^(?P=indent)```$", re.M | re.S)
+    r"|^(?P<indent> *)```(?P<language>\w*)\n(?P<body>.*?)^(?P=indent)```$",
+    re.M | re.S,
+)
 TIMES_AND_IDS = [
-    r"\d{4}-\d\d-\d\d([T ]\d\d[:-]\d\d([:-]\d\d)?(\.\d+)?Z?)?", r"\b\d\d:\d\d:\d\d(\.\d+)?\b",
+    r"\d{4}-\d\d-\d\d([T ]\d\d[:-]\d\d([:-]\d\d)?(\.\d+)?Z?)?",
+    r"\b\d\d:\d\d:\d\d(\.\d+)?\b",
     r"\b1\d{9}(\d{3}){0,3}\b",  # Unix times
     r"(\b\d[\d.]* ?(ns|µs|us|ms|s|min|h|d)\b ?)+",
-    r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", r"\b[0-9a-f]{12,}\b"]
+    r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b",
+    r"\b[0-9a-f]{12,}\b",
+]
 ESCAPE_SEQUENCE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 JOB_NOTICE = re.compile(r"(: line \d+: +\d+|\[\d+\][-+ ]) +(Killed|Terminated|Done|Exit).*")
 
-NAMESPACES = ["unshare", *([] if os.getuid() == 0 else ["--map-root-user"]), "--net", "--pid",
-              "--kill-child", "--mount-proc", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+NAMESPACES = [
+    "unshare",
+    *([] if os.getuid() == 0 else ["--map-root-user"]),
+    "--net",
+    "--pid",
+    "--kill-child",
+    "--mount-proc",
+    "sh",
+    "-c",
+    'ip link set lo up && exec "$@"',
+    "sh",
+]
 # Reads commands from one descriptor, and writes each exit status to the other.
-SHELL_LOOP = ("set -m; while IFS= read -r -d '' -u {commands} __command; do "
-              'eval "$__command"; echo $? >&{statuses}; done')
+SHELL_LOOP = (
+    "set -m; while IFS= read -r -d '' -u {commands} __command; do "
+    'eval "$__command"; echo $? >&{statuses}; done'
+)
 START_CLUSTER = """
 (quorate dev --nodes 3 --dir ../cluster >../cluster.log 2>&1 &)
 until grep -qs "ready: " ../cluster.log; do sleep 0.1; done"""
@@ -50,6 +68,7 @@ until grep -qs "ready: " ../cluster.log; do sleep 0.1; done"""
 @dataclasses.dataclass
 class Step:
     """A command of a page. `output` is None if the page does not show what it prints."""
+
     line: int
     command: str
     output: list[str] | None = None
@@ -65,8 +84,10 @@ class Step:
 
     def matches(self, printed):
         """In the page's output, a line with only "..." stands for any number of lines."""
-        pattern = "".join(r"(.*\n)*?" if line == "..." else re.escape(line) + "\n"
-                          for line in self.normalize(self.output))
+        pattern = "".join(
+            r"(.*\n)*?" if line == "..." else re.escape(line) + "\n"
+            for line in self.normalize(self.output)
+        )
         return bool(re.fullmatch(pattern, "".join(f"{line}\n" for line in self.normalize(printed))))
 
 
@@ -74,8 +95,16 @@ def console_steps(line, body, comments):
     steps = []
     for number, text in enumerate(body.splitlines(), line + 1):
         if text.startswith("$ "):
-            steps.append(Step(number, text[2:], [], comments.get("varies", []), "retry" in comments,
-                              "any order" in comments))
+            steps.append(
+                Step(
+                    number,
+                    text[2:],
+                    [],
+                    comments.get("varies", []),
+                    "retry" in comments,
+                    "any order" in comments,
+                )
+            )
         elif not steps:
             raise ValueError(f"line {number}: a console block must start with '$ '")
         elif steps[-1].command.endswith(("\\", "|")) and not steps[-1].output:
@@ -130,8 +159,14 @@ class Shell:
         self.printed, self.last_output = b"", []
         self.process = subprocess.Popen(
             [*wrapper, "bash", "-c", SHELL_LOOP.format(commands=commands, statuses=statuses)],
-            cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=device, stderr=device,
-            pass_fds=(commands, statuses), start_new_session=True)
+            cwd=directory,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=device,
+            stderr=device,
+            pass_fds=(commands, statuses),
+            start_new_session=True,
+        )
         for descriptor in (device, commands, statuses):
             os.close(descriptor)
 
@@ -185,8 +220,15 @@ class Shell:
         self.printed = b""
         if (step.output is None or step.matches(lines)) and (step.output or status == 0):
             return None
-        return "\n".join([f"line {step.line}: $ {step.command}", "-- the page shows:",
-                          *(step.output or []), f"-- it exited with {status} and printed:", *lines])
+        return "\n".join(
+            [
+                f"line {step.line}: $ {step.command}",
+                "-- the page shows:",
+                *(step.output or []),
+                f"-- it exited with {status} and printed:",
+                *lines,
+            ]
+        )
 
 
 def failures_of(page, folder, environment=None):
@@ -203,9 +245,16 @@ def failures_of(page, folder, environment=None):
     path = [BINARY.resolve().parent, os.path.dirname(sys.executable), os.environ["PATH"]]
     # Pages run in threads, while pytest sets and deletes this variable in the main thread.
     inherited = {name: os.environ[name] for name in os.environ if name != "PYTEST_CURRENT_TEST"}
-    environment = {**inherited, "PATH": os.pathsep.join(map(str, path)), "HOME": str(folder),
-                   "PYTHONPATH": str(ROOT / "clients/python"), "TERM": "dumb", "NO_COLOR": "1",
-                   "QUORATE_SOURCE": str(ROOT), **(environment or {})}
+    environment = {
+        **inherited,
+        "PATH": os.pathsep.join(map(str, path)),
+        "HOME": str(folder),
+        "PYTHONPATH": str(ROOT / "clients/python"),
+        "TERM": "dumb",
+        "NO_COLOR": "1",
+        "QUORATE_SOURCE": str(ROOT),
+        **(environment or {}),
+    }
     # Unbuffered, print() writes a line in pieces, and the lines of two programs get mixed.
     environment.pop("PYTHONUNBUFFERED", None)
     with Shell(work, environment, NAMESPACES) as shell:

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Proxies between a client and a node. They inject failures that real nodes produce too rarely."""
+
 import http.client
 import http.server
 import itertools
@@ -31,8 +32,9 @@ class Proxy:
                 proxy.serve(self, body)
 
             def answer(self, status, body):
-                self.wfile.write(b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n%b"
-                                 % (status, len(body), body))
+                self.wfile.write(
+                    b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n%b" % (status, len(body), body)
+                )
 
             def log_message(self, *_):
                 pass
@@ -163,16 +165,17 @@ class ForgetfulRedisProxy(ForgetfulProxy):
         if key in self.forgotten:
             if words[2] == b"AGE":
                 self.refused += 1
-                client.wfile.write(b"-UNKNOWN it may be done already [forgotten]"
-                                   b"\r\n")
+                client.wfile.write(b"-UNKNOWN it may be done already [forgotten]\r\n")
                 return
             words[1] = uuid.uuid4().hex.encode()
         verb = words[-3] if b"LOCK.CALL" in words else None
         owner = json.loads(words[-1]).get("owner") if verb else None
         time.sleep(self.keeps if verb == b"release" else 0)
         with socket.create_connection(("127.0.0.1", self.node.resp), timeout=300) as node:
-            node.sendall(b"*%d\r\n" % len(words)
-                         + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words))
+            node.sendall(
+                b"*%d\r\n" % len(words)
+                + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
+            )
             while verb == b"acquire" and not select.select([node], [], [], self.at_once)[0]:
                 if self.is_waiting(owner):
                     self.forget(client, key)
@@ -199,5 +202,6 @@ def read_resp(file):
 
 
 def error(code, retry, reason=None):
-    return json.dumps({"error": {"code": code, "reason": reason, "message": code, "retry": retry,
-                                 "details": {}}}).encode()
+    return json.dumps(
+        {"error": {"code": code, "reason": reason, "message": code, "retry": retry, "details": {}}}
+    ).encode()

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs `quorate test` in a temporary project, and parses its results."""
+
 import json
 import os
 import subprocess
@@ -27,10 +28,16 @@ class Project:
         return path
 
     def call(self, *words, timeout=None):
-        return subprocess.run([BINARY, "test", *map(str, words)], cwd=self.folder,
-                              env=self.environment, capture_output=True, text=True,
-                              errors="replace", timeout=timeout or self.timeout,
-                              check=False)
+        return subprocess.run(
+            [BINARY, "test", *map(str, words)],
+            cwd=self.folder,
+            env=self.environment,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=timeout or self.timeout,
+            check=False,
+        )
 
     def run(self, *words, code=None):
         """Returns the results of the JSON report, indexed by test name."""
@@ -47,5 +54,6 @@ class Project:
 
 
 def outcomes(results):
-    return {name: "flaky" if each.get("flaky") else each["outcome"]
-            for name, each in results.items()}
+    return {
+        name: "flaky" if each.get("flaky") else each["outcome"] for name, each in results.items()
+    }

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Inspects the values that a node has moved to disk."""
+
 import contextlib
 import os
 

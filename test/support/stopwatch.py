@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures how much other load on the machine slows a test down, so that time limits can allow for
 it."""
+
 import threading
 import time
 

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reads how much CPU time and memory a process has used."""
+
 import time
 
 

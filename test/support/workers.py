@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Starts `quorate worker` processes, and runs commands on them."""
+
 import json
 import os
 import pathlib
@@ -22,17 +23,31 @@ class Worker:
 
     def __init__(self, cluster, directory, name, *flags, lease="2s"):
         self.name, self.directory = name, pathlib.Path(directory)
-        self.command = ["setpriv", "--pdeathsig", "KILL", BINARY, "worker", "--name", name,
-                        "--dir", str(self.directory), "--node", nodes_of(cluster),
-                        "--lease", lease, *flags]
+        self.command = [
+            "setpriv",
+            "--pdeathsig",
+            "KILL",
+            BINARY,
+            "worker",
+            "--name",
+            name,
+            "--dir",
+            str(self.directory),
+            "--node",
+            nodes_of(cluster),
+            "--lease",
+            lease,
+            *flags,
+        ]
         self.log = self.directory / f"{name}.log"
         self.process = None
 
     def start(self):
         self.directory.mkdir(parents=True, exist_ok=True)
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log,
-                                            stdin=subprocess.DEVNULL)
+            self.process = subprocess.Popen(
+                self.command, stdout=log, stderr=log, stdin=subprocess.DEVNULL
+            )
         return self
 
     def kill(self):
@@ -52,8 +67,10 @@ class Fleet:
     def __init__(self, cluster, directory, count=2, *flags):
         self.cluster, self.directory = cluster, pathlib.Path(directory)
         flags = flags or ("--cpu", "2")
-        self.workers = [Worker(cluster, self.directory / "workers", f"w{number}", *flags)
-                        for number in range(1, count + 1)]
+        self.workers = [
+            Worker(cluster, self.directory / "workers", f"w{number}", *flags)
+            for number in range(1, count + 1)
+        ]
         self.environment = {**os.environ, "QUORATE_NODES": nodes_of(cluster)}
 
     def __enter__(self):
@@ -74,8 +91,16 @@ class Fleet:
         """Makes this folder appear empty to the workers, as if they ran on another machine."""
         rights = [] if os.geteuid() == 0 else ["--map-root-user"]
         for worker in self.workers:
-            worker.command = ["unshare", *rights, "--mount", "sh", "-c",
-                              'mount -t tmpfs none "$0" && exec "$@"', str(folder), *worker.command]
+            worker.command = [
+                "unshare",
+                *rights,
+                "--mount",
+                "sh",
+                "-c",
+                'mount -t tmpfs none "$0" && exec "$@"',
+                str(folder),
+                *worker.command,
+            ]
         return self
 
     def get(self, path):
@@ -103,13 +128,24 @@ class Fleet:
             time.sleep(0.05)
 
     def start_exec(self, *words):
-        return subprocess.Popen([BINARY, "exec", *map(str, words)], env=self.environment,
-                                stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        return subprocess.Popen(
+            [BINARY, "exec", *map(str, words)],
+            env=self.environment,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
 
     def exec(self, *words, cwd=None, **variables):
-        return subprocess.run([BINARY, "exec", *map(str, words)], capture_output=True, text=True,
-                              env={**self.environment, **variables}, cwd=cwd, timeout=60,
-                              check=False)
+        return subprocess.run(
+            [BINARY, "exec", *map(str, words)],
+            capture_output=True,
+            text=True,
+            env={**self.environment, **variables},
+            cwd=cwd,
+            timeout=60,
+            check=False,
+        )
 
 
 def processes_with(text):

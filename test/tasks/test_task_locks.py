@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A worker that cannot renew its lease ends the tasks that hold locks, and no others."""
+
 import json
 import time
 
@@ -21,23 +22,30 @@ class Cuttable(Proxy):
 
 def submit(cluster, *tasks):
     """Each task is a shell command and its other fields."""
-    tasks = [{"name": str(number), "payload": json.dumps({"command": command}), **fields}
-             for number, (command, fields) in enumerate(tasks)]
-    assert cluster.running()[0].client(30).post("/v1/runs/r/tasks", {"last": True,
-                                                                     "tasks": tasks}).ok
+    tasks = [
+        {"name": str(number), "payload": json.dumps({"command": command}), **fields}
+        for number, (command, fields) in enumerate(tasks)
+    ]
+    assert (
+        cluster.running()[0].client(30).post("/v1/runs/r/tasks", {"last": True, "tasks": tasks}).ok
+    )
 
 
 def results(fleet):
     wait_until(lambda: fleet.get("/v1/runs/r/end?wait=5s")["ended"])
-    return [(task["verdict"], task["tries"], task.get("flaky", False))
-            for task in fleet.get("/v1/runs/r/tasks")["tasks"]]
+    return [
+        (task["verdict"], task["tries"], task.get("flaky", False))
+        for task in fleet.get("/v1/runs/r/tasks")["tasks"]
+    ]
 
 
 def test_a_worker_that_is_cut_off_ends_only_its_tasks_with_locks(tmp_path, timed):
     # The first attempt ignores SIGINT, and holds a file lock in a session of its own.
-    locked = (f"cd {tmp_path}; trap '' INT; if [ $QUORATE_WORKER = w1 ]; then setsid flock file "
-              f"sh -c 'touch locked; sleep 1000; : {tmp_path}/first' & sleep 1000; "
-              "else flock -n file true || touch overlap; fi")
+    locked = (
+        f"cd {tmp_path}; trap '' INT; if [ $QUORATE_WORKER = w1 ]; then setsid flock file "
+        f"sh -c 'touch locked; sleep 1000; : {tmp_path}/first' & sleep 1000; "
+        "else flock -n file true || touch overlap; fi"
+    )
     free = f"touch {tmp_path}/free; until [ -e {tmp_path}/end ]; do sleep 0.05; done"
     with Cluster(tmp_path / "cluster", 1) as cluster, Cuttable(cluster.start().nodes[1]) as proxy:
         fleet = Fleet(cluster, tmp_path, 2, "--cpu", "2")
@@ -70,7 +78,7 @@ def test_a_task_with_a_lock_runs_again_after_an_outage_that_its_worker_survives(
         cluster.nodes[1].kill()
         wait_until(lambda: not processes_with(f"{tmp_path}/first"))
         cluster.start()
-        (verdict, _, is_flaky), = results(fleet)
+        ((verdict, _, is_flaky),) = results(fleet)
         assert verdict == "passed" and not is_flaky
 
 
@@ -79,7 +87,7 @@ def test_a_failover_ends_no_task_with_a_lock(cluster, tmp_path):
     """The node that hangs is the first one that the worker knows. Then each node fails once."""
     command = f"touch {tmp_path}/began; until [ -e {tmp_path}/end ]; do sleep 0.05; done"
     fleet = Fleet(cluster, tmp_path, 1)
-    worker, = fleet.workers
+    (worker,) = fleet.workers
     worker.command[worker.command.index("--lease") + 1] = "10s"
     with fleet:
         submit(cluster, (command, {"locks": ["l"]}))

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Black-box tests of task runs, with failures of worker processes, nodes and connections."""
+
 import asyncio
 import datetime
 import decimal
@@ -47,11 +48,28 @@ def run_cli(cluster, *words, **options):
 
 
 def test_a_payload_and_a_value_keep_their_types(shared):
-    payload = {"given": (
-        datetime.datetime(2026, 1, 2, 3, 4, 5, 6, datetime.timezone.utc), datetime.date.max,
-        datetime.time(2, 30, fold=1), datetime.timedelta(-1, 2, 3), decimal.Decimal("1.10"),
-        b"\xff", uuid.UUID(int=7), pathlib.Path("a/b"), {1: (2,), (3, 4): {5}}, frozenset([1]),
-        2 ** 80, {"$date": "no date"}, "caf\udce9", float("inf"), None, True, [], {})}
+    payload = {
+        "given": (
+            datetime.datetime(2026, 1, 2, 3, 4, 5, 6, datetime.UTC),
+            datetime.date.max,
+            datetime.time(2, 30, fold=1),
+            datetime.timedelta(-1, 2, 3),
+            decimal.Decimal("1.10"),
+            b"\xff",
+            uuid.UUID(int=7),
+            pathlib.Path("a/b"),
+            {1: (2,), (3, 4): {5}},
+            frozenset([1]),
+            2**80,
+            {"$date": "no date"},
+            "caf\udce9",
+            float("inf"),
+            None,
+            True,
+            [],
+            {},
+        )
+    }
     worker = shared.running()[0].client(30)
     with tasks_of(shared, pool="own") as tasks:
         run = tasks.run("echo")
@@ -61,9 +79,16 @@ def test_a_payload_and_a_value_keep_their_types(shared):
             run.submit(quorate.Work("echo", {"given": "x" * 300_000}))
         run.submit(quorate.Work("echo", payload), last=True)
         worker.call("PUT", "/v1/workers/own", json.dumps({"pool": "own"}))
-        lease, = worker.post("/v1/workers/own/take", {"pool": "own", "number": 1}).json()["tasks"]
-        assert worker.post("/v1/attempts/report", {"pool": "own", "results": [
-            {"attempt": lease["attempt"], "verdict": "passed", "value": lease["payload"]}]}).ok
+        (lease,) = worker.post("/v1/workers/own/take", {"pool": "own", "number": 1}).json()["tasks"]
+        assert worker.post(
+            "/v1/attempts/report",
+            {
+                "pool": "own",
+                "results": [
+                    {"attempt": lease["attempt"], "verdict": "passed", "value": lease["payload"]}
+                ],
+            },
+        ).ok
         assert [repr(result.value) for result in run.follow()] == [repr(payload)]
     worker.close()
 
@@ -83,7 +108,7 @@ def test_a_failed_task_is_retried_up_to_its_limit(shared, tmp_path):
         assert ends[3].seconds >= 0.2
         end = run.wait()
         assert (end.outcome, end.counts["flaky"], end.counts["failed"]) == ("failed", 1, 1)
-        failed, = run.results("failed")
+        (failed,) = run.results("failed")
         with pytest.raises(quorate.TaskFailed, match="failed"):
             failed.value  # pylint: disable=pointless-statement
         assert failed.output == b"try\n"
@@ -114,10 +139,26 @@ def test_the_async_client_submits_awaits_and_cancels_runs(shared, workers):
 
 def test_waiting_for_a_run_can_outlast_the_request_timeout(shared):
     run_cli(shared, "runs", "submit", "long", "--pool", "none", input="make check\n")
-    waiting = [subprocess.Popen([BINARY, "runs", verb, "long", "--pool", "none", "--timeout", "5s",
-                                 "--node", ",".join(nodes_of(shared))],
-                                stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-               for verb in ("wait", "follow")]
+    waiting = [
+        subprocess.Popen(
+            [
+                BINARY,
+                "runs",
+                verb,
+                "long",
+                "--pool",
+                "none",
+                "--timeout",
+                "5s",
+                "--node",
+                ",".join(nodes_of(shared)),
+            ],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        for verb in ("wait", "follow")
+    ]
     with pytest.raises(subprocess.TimeoutExpired):
         waiting[0].wait(8)
     assert waiting[1].poll() is None
@@ -129,19 +170,29 @@ def test_waiting_for_a_run_can_outlast_the_request_timeout(shared):
 
 def test_the_command_line_works_as_its_help_says(shared):
     commands = "make check\n\n# a comment\nmake lint\n"
-    submitted = run_cli(shared, "runs", "submit", "cli", "--retries", "2", "--pool", "none",
-                        input=commands)
+    submitted = run_cli(
+        shared, "runs", "submit", "cli", "--retries", "2", "--pool", "none", input=commands
+    )
     assert submitted.stdout == "submitted 2\n", submitted
     shown = run_cli(shared, "runs", "info", "cli", "--pool", "none").stdout
     assert shown == "cli: sealed\n2 tasks: 2 waiting\n2 tasks wait: the pool none has no worker\n"
     assert run_cli(shared, "runs", "list", "cli").stdout.split()[7:13] == [
-        "cli", "none", "sealed", "2", "2", "0"]
-    assert "waiting    make lint" in run_cli(shared, "runs", "results", "cli", "--pool",
-                                             "none").stdout
+        "cli",
+        "none",
+        "sealed",
+        "2",
+        "2",
+        "0",
+    ]
+    assert (
+        "waiting    make lint" in run_cli(shared, "runs", "results", "cli", "--pool", "none").stdout
+    )
     assert run_cli(shared, "runs", "audit", "cli", "--pool", "none").returncode == 1
     assert run_cli(shared, "runs", "cancel", "cli", "2", "--pool", "none").stdout == "cancelled 1\n"
-    assert run_cli(shared, "runs", "cancel", "cli", "--pool", "none", "--reason",
-                   "late").stdout == "cancelled 1\n"
+    assert (
+        run_cli(shared, "runs", "cancel", "cli", "--pool", "none", "--reason", "late").stdout
+        == "cancelled 1\n"
+    )
     waited = run_cli(shared, "runs", "wait", "cli", "--pool", "none")
     assert (waited.returncode, waited.stdout) == (1, "cancelled: 2 cancelled\n")
     followed = run_cli(shared, "runs", "follow", "cli", "--pool", "none")
@@ -150,7 +201,8 @@ def test_the_command_line_works_as_its_help_says(shared):
     again = run_cli(shared, "runs", "retry", "cli", "2", "--pool", "none").stdout.strip()
     assert run_cli(shared, "runs", "delete", "cli", "--pool", "none").stdout == "removed\n"
     assert run_cli(shared, "runs", "results", again, "--pool", "none").stdout.split() == (
-        "1 waiting make lint the pool none has no worker".split())
+        "1 waiting make lint the pool none has no worker".split()
+    )
     assert run_cli(shared, "runs", "info", "cli", "--pool", "none").returncode == 1
 
 
@@ -158,20 +210,36 @@ def test_a_task_event_stream_resumes_at_any_node_without_gaps_or_duplicates(shar
     """A client that reconnects to the server-sent events sees each completion once."""
     clients = [node.client(30) for node in shared.running()]
     clients[0].call("PUT", "/v1/workers/sse", json.dumps({"cpu": 9, "pool": "sse"}))
-    clients[0].post("/v1/runs/sse/tasks", {
-        "pool": "sse", "tasks": [{"name": str(number)} for number in range(5)], "last": True})
-    taken = clients[1].post("/v1/workers/sse/take",
-                            {"pool": "sse", "number": 1, "limit": 5, "wait": "5s"}).json()["tasks"]
+    clients[0].post(
+        "/v1/runs/sse/tasks",
+        {"pool": "sse", "tasks": [{"name": str(number)} for number in range(5)], "last": True},
+    )
+    taken = (
+        clients[1]
+        .post("/v1/workers/sse/take", {"pool": "sse", "number": 1, "limit": 5, "wait": "5s"})
+        .json()["tasks"]
+    )
     assert [lease["name"] for lease in taken] == list("01234")
     seen, last = [], "0"
     for number, lease in enumerate(taken):
         client = clients[number % 3]
-        assert client.post("/v1/attempts/report", {"pool": "sse", "results": [
-            {"attempt": lease["attempt"], "verdict": "passed"}]}).json() == {"fates": ["counted"]}
+        assert client.post(
+            "/v1/attempts/report",
+            {"pool": "sse", "results": [{"attempt": lease["attempt"], "verdict": "passed"}]},
+        ).json() == {"fates": ["counted"]}
         with subprocess.Popen(
-                ["curl", "-sN", "-H", "Accept: text/event-stream", "-H", f"Last-Event-ID: {last}",
-                 f"http://127.0.0.1:{client.port}/v1/runs/sse/follow?pool=sse&only_ends=true"],
-                stdout=subprocess.PIPE, text=True) as stream:
+            [
+                "curl",
+                "-sN",
+                "-H",
+                "Accept: text/event-stream",
+                "-H",
+                f"Last-Event-ID: {last}",
+                f"http://127.0.0.1:{client.port}/v1/runs/sse/follow?pool=sse&only_ends=true",
+            ],
+            stdout=subprocess.PIPE,
+            text=True,
+        ) as stream:
             for line in stream.stdout:
                 if line.startswith("id: "):
                     last = line[4:].strip()
@@ -189,29 +257,45 @@ def test_a_task_event_stream_resumes_at_any_node_without_gaps_or_duplicates(shar
 def test_an_invalid_request_is_refused_and_changes_nothing(shared):
     client = shared.running()[0].client(30)
     good = {"name": "a"}
-    for tasks, said in (([5], "must be an object"), ([{}], "name"), ([{"name": ""}], "name"),
-                        ([good, {**good, "after": ["x"]}], "each of 'after' must be a whole"),
-                        ([good, {**good, "after": [-1]}], "each of 'after' must be a whole"),
-                        ([good, {**good, "after": [2]}], "must come before it"),
-                        ([good, {**good, "slots": [{"name": "gpu", "count": 0}]}], "count"),
-                        ([{**good, "cpus": 2}], "unknown field 'cpus'")):
+    for tasks, said in (
+        ([5], "must be an object"),
+        ([{}], "name"),
+        ([{"name": ""}], "name"),
+        ([good, {**good, "after": ["x"]}], "each of 'after' must be a whole"),
+        ([good, {**good, "after": [-1]}], "each of 'after' must be a whole"),
+        ([good, {**good, "after": [2]}], "must come before it"),
+        ([good, {**good, "slots": [{"name": "gpu", "count": 0}]}], "count"),
+        ([{**good, "cpus": 2}], "unknown field 'cpus'"),
+    ):
         answer = client.post("/v1/runs/wrong/tasks", {"tasks": tasks})
         assert answer.status == 400 and said in answer.json()["error"]["message"], answer
     assert client.get("/v1/runs/wrong").status == 404
-    for path, body in (("attempts/report", {"results": [{"attempt": "1-2", "verdict": "passed"}]}),
-                       ("attempts/report", {"results": [{"attempt": "1-2-3", "verdict": "none"}]}),
-                       ("workers/w/take", {"limit": 5_000}), ("runs/r/cancel", {"tasks": [0]})):
+    for path, body in (
+        ("attempts/report", {"results": [{"attempt": "1-2", "verdict": "passed"}]}),
+        ("attempts/report", {"results": [{"attempt": "1-2-3", "verdict": "none"}]}),
+        ("workers/w/take", {"limit": 5_000}),
+        ("runs/r/cancel", {"tasks": [0]}),
+    ):
         assert client.post("/v1/" + path, body).status == 400, path
     client.close()
 
 
 def test_the_coordinator_routes_store_workers_and_refuse_invalid_requests(shared):
     client = shared.running()[0].client(30)
-    worker = {"worker_id": "worker-1", "host": "h", "port": 9001, "capabilities": ["cuda"],
-              "status": "idle"}
+    worker = {
+        "worker_id": "worker-1",
+        "host": "h",
+        "port": 9001,
+        "capabilities": ["cuda"],
+        "status": "idle",
+    }
     assert client.post("/api/workers/register", worker).json()["worker_id"] == "worker-1"
-    task = {"task_id": "task-1", "type": "benchmark", "priority": 1,
-            "worker_requirements": {"capabilities": ["cuda"]}}
+    task = {
+        "task_id": "task-1",
+        "type": "benchmark",
+        "priority": 1,
+        "worker_requirements": {"capabilities": ["cuda"]},
+    }
     for _ in range(2):
         assert client.post("/api/tasks/submit", task).ok
     status = {"worker_id": "worker-1", "status": "running", "cpu_usage": 80.5}
@@ -219,18 +303,24 @@ def test_the_coordinator_routes_store_workers_and_refuse_invalid_requests(shared
     assert client.post("/api/workers/status", {**status, "worker_id": "nobody"}).status == 404
     tasks = client.get("/api/tasks").json()["tasks"]
     assert [(each["task_id"], each["status"]) for each in tasks] == [("task-1", "pending")]
-    for path, body in (("workers/register", {**worker, "capabilities": {"hardware": True}}),
-                       ("workers/register", {**worker, "capabilities": [1]}),
-                       ("workers/status", {**status, "status": 1}),
-                       ("workers/status", {**status, "capabilities": []}),
-                       ("workers/status", {**status, "status": "big", "log": "x" * 4075}),
-                       ("tasks/submit", {**task, "type": "another"}),
-                       ("tasks/submit", {"task_id": "2", "worker_requirements": {"memory": 8}})):
+    for path, body in (
+        ("workers/register", {**worker, "capabilities": {"hardware": True}}),
+        ("workers/register", {**worker, "capabilities": [1]}),
+        ("workers/status", {**status, "status": 1}),
+        ("workers/status", {**status, "capabilities": []}),
+        ("workers/status", {**status, "status": "big", "log": "x" * 4075}),
+        ("tasks/submit", {**task, "type": "another"}),
+        ("tasks/submit", {"task_id": "2", "worker_requirements": {"memory": 8}}),
+    ):
         assert client.post("/api/" + path, body).status in (400, 409, 413), body
-    shown, = [each for each in client.get("/v1/workers").json()["workers"]
-              if each["name"] == "worker-1"]
+    (shown,) = [
+        each for each in client.get("/v1/workers").json()["workers"] if each["name"] == "worker-1"
+    ]
     assert (shown["status"], shown["labels"], shown["attributes"]) == (
-        "running", ["cuda"], {"host": "h", "port": "9001", "cpu_usage": "80.5"})
+        "running",
+        ["cuda"],
+        {"host": "h", "port": "9001", "cpu_usage": "80.5"},
+    )
     listed = subprocess.check_output([BINARY, "workers", "list", "--node", nodes_of(shared)[1]])
     assert b"worker-1 default idle running cuda" in b" ".join(listed.split())
     assert client.call("DELETE", "/v1/workers/worker-1").ok
@@ -267,17 +357,24 @@ def test_the_coordinator_routes_survive_closed_runs_and_a_crash(directory):
         assert [each["status"] for each in tasks] == ["pending", "cancelled", "pending"]
         assert client.post("/api/tasks/a/cancel").ok  # its run was closed meanwhile
         assert [client.get("/api/tasks/" + name).json()["status"] for name in "ad"] == [
-            "cancelled", "pending"]
+            "cancelled",
+            "pending",
+        ]
         client.close()
 
 
 # ---- each task completes exactly once ------------------------------------------------------------
 
+
 def test_killed_leaders_and_workers_lose_no_task(cluster, directory, rounds):
     """Each task has exactly one result, from its valid attempt, whichever process is killed."""
     count = 50 * rounds(3)
-    group = int(cluster.running()[0].client(10).insist(
-        "PUT", "/v1/runs/load", "{}").headers["Quorate-Group"])
+    group = int(
+        cluster.running()[0]
+        .client(10)
+        .insist("PUT", "/v1/runs/load", "{}")
+        .headers["Quorate-Group"]
+    )
     ends, failures = [], []
 
     def follow():
@@ -323,7 +420,7 @@ def test_the_task_of_a_paused_worker_does_not_count_twice(cluster, directory):
         assert run.wait(timeout=60).outcome == "passed"
         first.send_signal(signal.SIGCONT)
         cluster.wait(lambda: "" if run.info()["superseded"] == 1 else "its result did not come")
-        result, = run.results()
+        (result,) = run.results()
         assert (result.worker, result.tries) == ("second", 2)
         assert calls.read_text().split() == ["7", "7"]
     assert "1 late result not counted" in run_cli(cluster, "runs", "audit", "slept").stdout

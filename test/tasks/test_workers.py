@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """`quorate worker` and `quorate exec`: remote commands behave like local ones."""
+
 import contextlib
 import json
 import os
@@ -33,8 +34,14 @@ def fleet(shared, tmp_path):
 
 
 def test_a_remote_command_behaves_like_a_local_one(fleet, tmp_path):
-    done = fleet.exec("--", "sh", "-c", "echo out $GREETING; echo err >&2; pwd; exit 7",
-                      cwd=tmp_path, GREETING="hello")
+    done = fleet.exec(
+        "--",
+        "sh",
+        "-c",
+        "echo out $GREETING; echo err >&2; pwd; exit 7",
+        cwd=tmp_path,
+        GREETING="hello",
+    )
     assert done.returncode == 7
     assert done.stdout == f"out hello\n{tmp_path}\n" and done.stderr == "err\n"
     assert fleet.exec("--", "true").returncode == 0
@@ -59,8 +66,15 @@ def test_exec_names_the_directory_that_the_worker_lacks(fleet, tmp_path):
 
 def test_a_remote_command_gets_the_intended_standard_input(fleet):
     def pipe(*words, data=b"a\xff\n"):
-        return subprocess.run([BINARY, "exec", *words], input=data, capture_output=True,
-                              env=fleet.environment, timeout=60, check=False)
+        return subprocess.run(
+            [BINARY, "exec", *words],
+            input=data,
+            capture_output=True,
+            env=fleet.environment,
+            timeout=60,
+            check=False,
+        )
+
     assert pipe("--stdin", "--", "cat").stdout == b"a\xff\n"
     most = bytes(range(256)) * 512
     assert pipe("--stdin", "--", "cat", data=most).stdout == most
@@ -69,8 +83,9 @@ def test_a_remote_command_gets_the_intended_standard_input(fleet):
     forgotten = pipe("--", "cat")
     assert forgotten.stdout == b"" and b"use --stdin to forward it" in forgotten.stderr
     loop = f"seq 3 | while read each; do '{BINARY}' exec -- echo $each; done"
-    done = subprocess.run(["sh", "-c", loop], capture_output=True, env=fleet.environment,
-                          timeout=60, check=True)
+    done = subprocess.run(
+        ["sh", "-c", loop], capture_output=True, env=fleet.environment, timeout=60, check=True
+    )
     assert (done.stdout, done.stderr) == (b"1\n2\n3\n", b"")
 
 
@@ -86,8 +101,10 @@ def test_a_command_without_a_worker_says_what_is_missing(fleet):
 
 def test_the_output_comes_while_the_command_runs(fleet, tmp_path):
     seen = tmp_path / "seen"
-    script = (f"echo first; for _ in $(seq 400); do [ -e {seen} ] && exec echo last; sleep 0.05; "
-              "done; echo nobody has seen it")
+    script = (
+        f"echo first; for _ in $(seq 400); do [ -e {seen} ] && exec echo last; sleep 0.05; "
+        "done; echo nobody has seen it"
+    )
     running = fleet.start_exec("--", "sh", "-c", script)
     assert running.stdout.readline() == "first\n"
     seen.touch()
@@ -99,8 +116,9 @@ def test_the_output_comes_while_the_command_runs(fleet, tmp_path):
 
 def test_an_interrupt_ends_the_command(fleet, tmp_path, timed):
     mark = f"{tmp_path}/runs"
-    running = fleet.start_exec("--", "sh", "-c",
-                               f"echo go; (sleep 1000; : {mark}) & sleep 1001; : {mark}")
+    running = fleet.start_exec(
+        "--", "sh", "-c", f"echo go; (sleep 1000; : {mark}) & sleep 1001; : {mark}"
+    )
     assert running.stdout.readline() == "go\n"
     began = time.monotonic()
     running.send_signal(signal.SIGINT)
@@ -111,6 +129,7 @@ def test_an_interrupt_ends_the_command(fleet, tmp_path, timed):
 
 class Unheard(Proxy):
     """Forwards submissions, but withholds their responses for a few seconds."""
+
     begun = None
 
     def pass_on(self, client, body, headers):
@@ -126,8 +145,16 @@ class Unheard(Proxy):
 
 def test_a_command_whose_submission_has_no_response_runs_once(fleet, shared, tmp_path):
     with Unheard(shared.nodes[1]) as proxy:
-        done = fleet.exec("--node", proxy.address, "--timeout", "1s", "--", "sh", "-c",
-                          f"echo once >> {tmp_path}/effects")
+        done = fleet.exec(
+            "--node",
+            proxy.address,
+            "--timeout",
+            "1s",
+            "--",
+            "sh",
+            "-c",
+            f"echo once >> {tmp_path}/effects",
+        )
         assert done.returncode == 0, done.stderr
         assert (tmp_path / "effects").read_text() == "once\n"
         assert time.monotonic() > proxy.begun + 3
@@ -135,9 +162,15 @@ def test_a_command_whose_submission_has_no_response_runs_once(fleet, shared, tmp
 
 def test_concurrent_remote_commands_each_return_their_output(fleet):
     numbers = "\n".join(map(str, range(40)))
-    done = subprocess.run(["xargs", "-P", "8", "-I", "{}", BINARY, "exec", "--", "sh", "-c",
-                           "echo {}; exit 0"], input=numbers, capture_output=True, text=True,
-                          env=fleet.environment, timeout=120, check=True)
+    done = subprocess.run(
+        ["xargs", "-P", "8", "-I", "{}", BINARY, "exec", "--", "sh", "-c", "echo {}; exit 0"],
+        input=numbers,
+        capture_output=True,
+        text=True,
+        env=fleet.environment,
+        timeout=120,
+        check=True,
+    )
     assert sorted(done.stdout.split(), key=int) == list(map(str, range(40)))
 
 
@@ -145,9 +178,17 @@ def test_make_runs_its_commands_through_quorate_exec(fleet, tmp_path):
     (tmp_path / "Makefile").write_text(
         "all: a b\n\tcat a b > $@\n"
         f"a b:\n\t{BINARY} exec -- sh -c 'echo $@ by $$QUORATE_WORKER > $@'\n"
-        f"bad:\n\t{BINARY} exec -- sh -c 'exit 3'\n")
-    done = subprocess.run(["make", "-k", "-j4", "all", "bad"], cwd=tmp_path, env=fleet.environment,
-                          text=True, capture_output=True, timeout=60, check=False)
+        f"bad:\n\t{BINARY} exec -- sh -c 'exit 3'\n"
+    )
+    done = subprocess.run(
+        ["make", "-k", "-j4", "all", "bad"],
+        cwd=tmp_path,
+        env=fleet.environment,
+        text=True,
+        capture_output=True,
+        timeout=60,
+        check=False,
+    )
     assert done.returncode == 2 and "Error 3" in done.stderr
     assert re.fullmatch("a by w[12]\nb by w[12]\n", (tmp_path / "all").read_text())
 
@@ -159,9 +200,17 @@ def test_ctest_runs_its_tests_through_quorate_exec(fleet, tmp_path):
         f'add_test(good {launcher} "sh" "-c" "test $MODE = fast && echo fine")\n'
         'set_tests_properties(good PROPERTIES ENVIRONMENT "MODE=fast" '
         'PASS_REGULAR_EXPRESSION "fine")\n'
-        f'add_test(bad {launcher} "false")\n')
-    done = subprocess.run(["ctest", "-j4"], cwd=tmp_path, env=fleet.environment, text=True,
-                          capture_output=True, timeout=60, check=False)
+        f'add_test(bad {launcher} "false")\n'
+    )
+    done = subprocess.run(
+        ["ctest", "-j4"],
+        cwd=tmp_path,
+        env=fleet.environment,
+        text=True,
+        capture_output=True,
+        timeout=60,
+        check=False,
+    )
     assert "50% tests passed, 1 tests failed out of 2" in done.stdout, done.stdout
 
 
@@ -174,8 +223,18 @@ def nextest_program():
         pytest.skip(f"not on this machine: cargo-nextest; to fetch it: {', '.join(missing)}")
     fetched = pathlib.Path(__file__).resolve().parents[2] / "build/nextest"
     if not (fetched / "bin/cargo-nextest").exists():
-        command = ["micromamba", "create", "-y", "-q", "-p", fetched, "--override-channels",
-                   "-c", "conda-forge", "cargo-nextest"]
+        command = [
+            "micromamba",
+            "create",
+            "-y",
+            "-q",
+            "-p",
+            fetched,
+            "--override-channels",
+            "-c",
+            "conda-forge",
+            "cargo-nextest",
+        ]
         try:
             done = subprocess.run(command, capture_output=True, text=True, timeout=170, check=False)
         except subprocess.TimeoutExpired:
@@ -195,19 +254,26 @@ def test_nextest_runs_its_tests_through_quorate_exec(fleet, nextest, tmp_path):
 #[test] #[ignore] fn is_ignored() {}
 """)
     runner = f"CARGO_TARGET_{platform.machine().upper()}_UNKNOWN_LINUX_GNU_RUNNER"
-    done = subprocess.run([nextest, "nextest", "run", "--no-fail-fast", "--offline"],
-                          cwd=tmp_path, env={**fleet.environment, runner: f"{BINARY} exec --"},
-                          text=True, capture_output=True, timeout=300, check=False)
+    done = subprocess.run(
+        [nextest, "nextest", "run", "--no-fail-fast", "--offline"],
+        cwd=tmp_path,
+        env={**fleet.environment, runner: f"{BINARY} exec --"},
+        text=True,
+        capture_output=True,
+        timeout=300,
+        check=False,
+    )
     assert "2 tests run: 1 passed, 1 failed, 1 skipped" in done.stderr, done.stderr
     assert "left: 1" in done.stderr and re.search("FAIL .*fails", done.stderr)
 
 
 def test_workers_run_tasks_submitted_over_plain_http(fleet, tmp_path):
     """Uses the requests that the guide shows with curl."""
-    tasks = [{"name": "1", "payload": json.dumps({"command": ["sh", "-c", "echo $0", "one"]})},
-             {"name": "2", "payload": json.dumps({"command": "pwd && exit 3",
-                                                  "folder": str(tmp_path)})},
-             {"name": "3", "payload": "make check"}]
+    tasks = [
+        {"name": "1", "payload": json.dumps({"command": ["sh", "-c", "echo $0", "one"]})},
+        {"name": "2", "payload": json.dumps({"command": "pwd && exit 3", "folder": str(tmp_path)})},
+        {"name": "3", "payload": "make check"},
+    ]
     node = fleet.cluster.nodes[1]
     answer = node.client().post("/v1/runs/any/tasks", {"last": True, "tasks": tasks})
     assert answer.ok, answer
@@ -222,31 +288,39 @@ def test_workers_run_tasks_submitted_over_plain_http(fleet, tmp_path):
 def test_a_cancelled_task_keeps_its_lock_until_its_process_has_ended(fleet, tmp_path):
     held = tmp_path / "held"
     slow = f"trap 'sleep 1; rmdir {held}; exit' INT; mkdir {held}; while :; do sleep 0.1; done"
-    tasks = [{"name": command, "locks": ["l"], "payload": json.dumps({"command": command})}
-             for command in (slow, f"mkdir {held}")]
+    tasks = [
+        {"name": command, "locks": ["l"], "payload": json.dumps({"command": command})}
+        for command in (slow, f"mkdir {held}")
+    ]
     client = fleet.cluster.nodes[1].client()
     assert client.post("/v1/runs/locked/tasks", {"last": True, "tasks": tasks}).ok
     wait_until(held.exists)
     assert client.post("/v1/runs/locked/cancel", {"tasks": [1]}).ok
     assert fleet.get("/v1/runs/locked/end?wait=20s")["ended"]
     assert [task["verdict"] for task in fleet.get("/v1/runs/locked/tasks")["tasks"]] == [
-        "cancelled", "passed"]
+        "cancelled",
+        "passed",
+    ]
 
 
 def test_resource_requirements_of_tasks_are_respected(shared, tmp_path):
     with Fleet(shared, tmp_path, 1, "--cpu", "4", "--slots", "gpu=1", "--pool", "gpus") as fleet:
         mark = tmp_path / "busy"
         script = f"mkdir {mark} && sleep 0.3 && rmdir {mark}"
-        running = [fleet.start_exec("--pool", "gpus", "--needs", "gpu=1", "--", "sh", "-c", script)
-                   for _ in range(4)]
+        running = [
+            fleet.start_exec("--pool", "gpus", "--needs", "gpu=1", "--", "sh", "-c", script)
+            for _ in range(4)
+        ]
         assert [each.wait(30) for each in running] == [0] * 4, "two of them had the same gpu"
 
 
 def test_a_worker_that_is_told_to_stop_finishes_its_tasks(shared, tmp_path):
     told, seen = tmp_path / "told", tmp_path / "seen"
     with Fleet(shared, tmp_path, 1, "--cpu", "2", "--lease", "60s") as fleet:
-        script = (f"echo go; until [ -e {told} ]; do sleep 0.05; done; "
-                  f"echo done; until [ -e {seen} ]; do sleep 0.05; done")
+        script = (
+            f"echo go; until [ -e {told} ]; do sleep 0.05; done; "
+            f"echo done; until [ -e {seen} ]; do sleep 0.05; done"
+        )
         running = fleet.start_exec("--", "sh", "-c", script)
         assert running.stdout.readline() == "go\n"
         worker = fleet.workers[0]
@@ -256,8 +330,11 @@ def test_a_worker_that_is_told_to_stop_finishes_its_tasks(shared, tmp_path):
         assert running.stdout.readline() == "done\n"
         seen.touch()
         assert worker.process.wait(20) == 0 and running.wait(20) == 0
-        assert not [each for each in fleet.get("/v1/workers")["workers"]
-                    if (each["pool"], each["name"]) == ("default", worker.name)]
+        assert not [
+            each
+            for each in fleet.get("/v1/workers")["workers"]
+            if (each["pool"], each["name"]) == ("default", worker.name)
+        ]
 
 
 def test_a_heartbeat_does_not_register_a_worker_that_has_left(shared, tmp_path):
@@ -268,7 +345,7 @@ def test_a_heartbeat_does_not_register_a_worker_that_has_left(shared, tmp_path):
             client.answer(response.status, response.read())
 
     fleet = Fleet(shared, tmp_path, 1, "--pool", "leaving")
-    worker, = fleet.workers
+    (worker,) = fleet.workers
     with SlowFarewell(shared.nodes[1]) as proxy:
         worker.command[worker.command.index("--node") + 1] = proxy.address
         with fleet:
@@ -286,14 +363,23 @@ def environment_of(pid):
 
 def test_a_task_cannot_read_the_token_of_its_worker(shared, tmp_path):
     fleet = Fleet(shared, tmp_path, 1)
-    worker, = fleet.workers
+    (worker,) = fleet.workers
     secret = os.urandom(8).hex()
-    worker.command = ["env", f"QUORATE_TOKEN={secret}", f"QUORATE_PASSWORD={secret}",
-                      *worker.command]
+    worker.command = [
+        "env",
+        f"QUORATE_TOKEN={secret}",
+        f"QUORATE_PASSWORD={secret}",
+        *worker.command,
+    ]
     with fleet:
         family = "$$ $PPID $(cat /proc/$PPID/task/*/children)"
-        done = fleet.exec("--", "sh", "-c", f"for each in {family}; do "
-                          "cat /proc/$each/environ /proc/$each/cmdline; done | tr -d '\\0'")
+        done = fleet.exec(
+            "--",
+            "sh",
+            "-c",
+            f"for each in {family}; do "
+            "cat /proc/$each/environ /proc/$each/cmdline; done | tr -d '\\0'",
+        )
     assert "QUORATE_WORKER=w1" in done.stdout and "--lease" in done.stdout
     assert secret not in done.stdout
 
@@ -312,14 +398,21 @@ def test_a_killed_worker_leaves_no_process_and_its_task_runs_elsewhere(fleet, tm
     mark = f"{tmp_path}/life"
     # The script starts a process in its own session, so signals to the command's process group miss
     # it. The first command runs until its worker dies.
-    script = (f"setsid sh -c 'sleep 1000; : {mark}' & echo $QUORATE_WORKER; "
-              f"mkdir {tmp_path}/first 2>/dev/null && sleep 1000; echo end")
+    script = (
+        f"setsid sh -c 'sleep 1000; : {mark}' & echo $QUORATE_WORKER; "
+        f"mkdir {tmp_path}/first 2>/dev/null && sleep 1000; echo end"
+    )
     running = fleet.start_exec("--", "sh", "-c", script)
     first = running.stdout.readline().strip()
     wait_until(lambda: processes_with(mark))
     next(each for each in fleet.workers if each.name == first).kill()
-    wait_until(lambda: not any(f"QUORATE_WORKER={first}" in environment_of(pid)
-                               for pid in processes_with(mark)))
+    wait_until(
+        lambda: (
+            not any(
+                f"QUORATE_WORKER={first}" in environment_of(pid) for pid in processes_with(mark)
+            )
+        )
+    )
     output, errors = running.communicate(timeout=60)
     assert running.returncode == 0
     assert output.endswith("end\n") and first not in output
@@ -376,8 +469,12 @@ def test_a_result_survives_the_death_of_its_worker(shared, tmp_path):
     """The cluster is down when the task ends. The worker is killed, and reports after restart."""
     with Fleet(shared, tmp_path, 1, "--lease", "60s") as fleet:
         count, away = tmp_path / "count", tmp_path / "away"
-        running = fleet.start_exec("--", "sh", "-c", f"echo x >> {count}; echo go; "
-                                   f"until [ -e {away} ]; do sleep 0.05; done; exit 3")
+        running = fleet.start_exec(
+            "--",
+            "sh",
+            "-c",
+            f"echo x >> {count}; echo go; until [ -e {away} ]; do sleep 0.05; done; exit 3",
+        )
         assert running.stdout.readline() == "go\n"
         node = shared.nodes[1]
         node.pause()
@@ -394,8 +491,9 @@ def test_a_result_survives_the_death_of_its_worker(shared, tmp_path):
 def test_work_continues_when_the_only_seed_node_is_down(cluster, tmp_path):
     def status_requests():
         page = given.client(30).get("/metrics").body.decode()
-        return int(re.search(r'_requests_total{route="[^"]*/cluster/status",status="2xx"} (\d+)',
-                             page)[1])
+        return int(
+            re.search(r'_requests_total{route="[^"]*/cluster/status",status="2xx"} (\d+)', page)[1]
+        )
 
     given, other, _ = cluster.nodes.values()
     gone = tmp_path / "gone"
@@ -405,8 +503,9 @@ def test_work_continues_when_the_only_seed_node_is_down(cluster, tmp_path):
     fleet.environment["QUORATE_NODES"] = f"127.0.0.1:{given.http}"
     with fleet:
         seen = status_requests()
-        running = fleet.start_exec("--", "sh", "-c",
-                                   f"echo go; until [ -e {gone} ]; do sleep 0.05; done; echo end")
+        running = fleet.start_exec(
+            "--", "sh", "-c", f"echo go; until [ -e {gone} ]; do sleep 0.05; done; echo end"
+        )
         assert running.stdout.readline() == "go\n"
         # The worker and the client each ask for the addresses of the other nodes. They repeat that
         # each second until a response has arrived in time.

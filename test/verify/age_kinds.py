@@ -4,6 +4,7 @@
 A step is a Redis command, an HTTP request ("METHOD /path BODY"), or a function that gets the
 session and a range of numbers. In a text, @ stands for the number of the object.
 """
+
 import dataclasses
 import json
 import resource
@@ -38,8 +39,15 @@ def key_kind(name, covers, *create):
 
 def connection_kind(name, covers, *create):
     """The write is there to show whether these connections make other clients more expensive."""
-    return Kind(name, covers, create, ("SET unrelated @",), idle_max=CONNECTIONS,
-                is_connection=True, is_slow=True)
+    return Kind(
+        name,
+        covers,
+        create,
+        ("SET unrelated @",),
+        idle_max=CONNECTIONS,
+        is_connection=True,
+        is_slow=True,
+    )
 
 
 def acknowledge_all(session, numbers):
@@ -61,16 +69,32 @@ def run_tests(session, numbers):
     run = f"tests{numbers[0]}"
     worker = f"/v1/workers/{run}"
     instance = session.http(f"PUT {worker}", {"pool": "tests", "cpu": 1_000})
-    session.http(f"POST /v1/runs/{run}/tasks",
-                 {"pool": "tests", "suite": "suite", "shared": "x", "last": True,
-                  "tasks": [{"name": f"test{index}"} for index in range(len(numbers))]})
+    session.http(
+        f"POST /v1/runs/{run}/tasks",
+        {
+            "pool": "tests",
+            "suite": "suite",
+            "shared": "x",
+            "last": True,
+            "tasks": [{"name": f"test{index}"} for index in range(len(numbers))],
+        },
+    )
     for number in range(1, len(numbers) + 1):
-        tasks = session.http(f"POST {worker}/take", {
-            "pool": "tests", "instance": instance["instance"], "number": number, "limit": 1_000})
+        tasks = session.http(
+            f"POST {worker}/take",
+            {"pool": "tests", "instance": instance["instance"], "number": number, "limit": 1_000},
+        )
         if not tasks["tasks"]:
             break
-        session.http("POST /v1/attempts/report", {"pool": "tests", "results": [
-            {"attempt": task["attempt"], "verdict": "passed"} for task in tasks["tasks"]]})
+        session.http(
+            "POST /v1/attempts/report",
+            {
+                "pool": "tests",
+                "results": [
+                    {"attempt": task["attempt"], "verdict": "passed"} for task in tasks["tasks"]
+                ],
+            },
+        )
     session.http(f"DELETE {worker}?pool=tests")
 
 
@@ -80,9 +104,11 @@ def run_jobs(session, numbers):
         name, pool = f"job{number}", {"pool": "jobs"}
         worker = f"/v1/stream-workers/{name}"
         session.http(f"POST /v1/jobs/{name}/submit", {"script": "SELECT 1", **pool})
-        job, = session.http(f"POST {worker}/take", {"slots": 1, "lease": "1h", **pool})["jobs"]
-        session.http(f"POST {worker}/complete",
-                     {"job": name, "token": job["token"], "number": 1, "state": "x", **pool})
+        (job,) = session.http(f"POST {worker}/take", {"slots": 1, "lease": "1h", **pool})["jobs"]
+        session.http(
+            f"POST {worker}/complete",
+            {"job": name, "token": job["token"], "number": 1, "state": "x", **pool},
+        )
         session.http(f"POST /v1/jobs/{name}/savepoint", pool)
 
 
@@ -94,8 +120,10 @@ def add_users(session, numbers):
 
 def transfer_leaderships(session, numbers):
     for _ in numbers:
+
         def term():
             return session.node.status()["groups"][1]["term"]
+
         before = term()
 
         def transfer():
@@ -104,6 +132,7 @@ def transfer_leaderships(session, numbers):
             target = session.cluster.followers()[0].number
             session.node.client().post("/cluster/transfer", {"group": 1, "to": target})
             return "" if term() > before else "the leader has not changed"
+
         session.cluster.wait(transfer)
 
 
@@ -113,72 +142,158 @@ def body(**fields):
 
 LIBRARY = "\"#!lua name=f@\nredis.register_function('f@', function() return 1 end)\""
 KINDS = (
-    key_kind("strings", "kv.kKey string generic bitmap hyperloglog transactions /v1/kv /api/v1",
-             "SET string:@ x"),
+    key_kind(
+        "strings",
+        "kv.kKey string generic bitmap hyperloglog transactions /v1/kv /api/v1",
+        "SET string:@ x",
+    ),
     key_kind("hashes", "hash", "HSET hash:@ a x", f"HPEXPIRE hash:@ {HOUR_MS} FIELDS 1 a"),
     key_kind("lists", "list", "RPUSH list:@ x"),
     key_kind("sets", "set", "SADD set:@ x"),
     key_kind("sorted-sets", "sorted-set geo", "ZADD sorted:@ 1 x"),
     Kind("members", "kv.kRow kv.kCleanupTask", ("ZADD board @ member@",), finish=("DEL board",)),
     Kind("expiring-keys", "", (f"SET expiring:@ x PX {HOUR_MS}",)),
-    Kind("consumer-groups", "stream",
-         ("XGROUP CREATE events g@ 0", "XREADGROUP GROUP g@ c@ STREAMS events >"),
-         ("XGROUP DESTROY events g@",), prepare=("XADD events * a b",)),
-    Kind("scripts", "scripting", ("SCRIPT LOAD 'return @'",), finish=("SCRIPT FLUSH",),
-         is_slow=True),
-    Kind("functions", "", (f"FUNCTION LOAD {LIBRARY}",), ("FUNCTION DELETE f@",),
-         count=10_000 - ROOM),
-    Kind("subscriptions", "pubsub", ("SUBSCRIBE channel:@",), ("UNSUBSCRIBE channel:@",),
-         idle_max=65_536 - ROOM, is_slow=True),
+    Kind(
+        "consumer-groups",
+        "stream",
+        ("XGROUP CREATE events g@ 0", "XREADGROUP GROUP g@ c@ STREAMS events >"),
+        ("XGROUP DESTROY events g@",),
+        prepare=("XADD events * a b",),
+    ),
+    Kind(
+        "scripts", "scripting", ("SCRIPT LOAD 'return @'",), finish=("SCRIPT FLUSH",), is_slow=True
+    ),
+    Kind(
+        "functions", "", (f"FUNCTION LOAD {LIBRARY}",), ("FUNCTION DELETE f@",), count=10_000 - ROOM
+    ),
+    Kind(
+        "subscriptions",
+        "pubsub",
+        ("SUBSCRIBE channel:@",),
+        ("UNSUBSCRIBE channel:@",),
+        idle_max=65_536 - ROOM,
+        is_slow=True,
+    ),
     Kind("rate-limits", "kv.kBucket kv", (f"KV.LIMIT limit:@ 1 1 {HOUR_MS}",)),
     Kind("fences", "", ("FENCE order:@ 5 SET fenced x",), is_slow=True),
     Kind("idempotency-keys", "", ("ONCE id@ INCR counter",), is_slow=True),
-    Kind("indexed-keys", "kv.kIndex", ("SET indexed:@ '{\"n\":@}'",), ("DEL indexed:@",),
-         prepare=(f"POST /v1/keyspaces {body(name='indexed')}", "KV.USE indexed",
-                  "KV.CREATEINDEX numbers n")),
-    Kind("keyspaces", "kv.kKeyspaceMeta /v1/keyspaces",
-         (f"POST /v1/keyspaces {body(name='space@', keys_max=9)}",),
-         ("DELETE /v1/keyspaces/space@",), is_slow=True),
+    Kind(
+        "indexed-keys",
+        "kv.kIndex",
+        ("SET indexed:@ '{\"n\":@}'",),
+        ("DEL indexed:@",),
+        prepare=(
+            f"POST /v1/keyspaces {body(name='indexed')}",
+            "KV.USE indexed",
+            "KV.CREATEINDEX numbers n",
+        ),
+    ),
+    Kind(
+        "keyspaces",
+        "kv.kKeyspaceMeta /v1/keyspaces",
+        (f"POST /v1/keyspaces {body(name='space@', keys_max=9)}",),
+        ("DELETE /v1/keyspaces/space@",),
+        is_slow=True,
+    ),
     connection_kind("connections", "connection", "CLIENT TRACKING ON", "GET tracked:@"),
     connection_kind("watches", "", "KV.WATCH PREFIX watched:@"),
-    Kind("locks", "lock /v1/locks /v1/lock-owners /lock /unlock /api/lock",
-         (f"LOCK.ACQUIRE lock:@ EXCLUSIVE owner:@ LEASE {HOUR_MS}",),
-         ("LOCK.RELEASE lock:@ owner:@",)),
-    Kind("queues", "queue queue.kQueue queue.kCounters queue.kRemovedCounts /v1/queues "
-         "/queue/produce /api/queue",
-         ("QUEUE.PRODUCE reply:@ x",), ("QUEUE.PURGE reply:@",)),
-    Kind("messages", "queue.kMessage queue.kDeliveryState queue.kDedup",
-         ("QUEUE.PRODUCE jobs x KEY key@ ID id@",), (acknowledge_all,)),
-    Kind("dead-letters", "queue.kDead", ("QUEUE.PRODUCE dead x", kill_messages),
-         prepare=("QUEUE.CONFIGURE dead DELIVERIES 1",),
-         finish=("DELETE /v1/queues/dead/messages?dead=true",)),
-    Kind("queue-writers", "queue.kWriter", ("QUEUE.APPEND rows writer@ 1 x",),
-         ("QUEUE.PURGE rows",)),
-    Kind("queue-fences", "queue.kFenceWatermark", ("FENCE order:@ 5 QUEUE.PRODUCE fenced x",),
-         ("QUEUE.PURGE fenced",)),
-    Kind("runs", "task task.kRun task.kTotals /v1/runs /api/tasks",
-         ("TASK.SUBMIT run@ task payload LAST",), ("TASK.CANCEL run@",)),
-    Kind("tasks", "task.kTask task.kSharedData task.kTestHistory task.kUnfitWorker /v1/attempts",
-         (run_tests,)),
-    Kind("workers", "task.kWorker /v1/workers /api/workers /workers",
-         (f"TASK.REGISTER worker@ POOL pool@ LEASE {HOUR_MS}",), ("TASK.LEAVE worker@ POOL pool@",),
-         idle_max=10_000 - ROOM),
-    Kind("stream-jobs", "stream.kJob stream.kSpec stream.kCheckpoint stream.kSavepoint "
-         "stream.kReport stream.kWorker stream.kTotals /v1/jobs /jobs /jobs/submit "
-         "/v1/stream-workers",
-         (run_jobs,), ("STREAM.CANCEL job@ POOL jobs", "STREAM.LEAVE job@ POOL jobs",
-                       "STREAM.DROP job@ POOL jobs"), count=FEW),
-    Kind("cache-regions", "cache /v1/caches /cache /api/cache",
-         ("CACHE.CONFIGURE region@", "CACHE.PUT region@ key x", "CACHE.GET region@ key"),
-         ("CACHE.DROP region@", "DELETE /v1/keyspaces/region@"), count=FEW),
-    Kind("cached-values", "", ("CACHE.PUT pages key@ x", "CACHE.GET pages key@"),
-         ("CACHE.DELETE pages key@",), prepare=("CACHE.CONFIGURE pages",)),
-    Kind("users", "/access/users", (add_users,),
-         ("DELETE /access/users/user@",), count=FEW, is_slow=True),
-    Kind("tokens", "/access/tokens", (f"POST /access/tokens {body(name='token@')}",),
-         ("DELETE /access/tokens/token@",), idle_max=10_000 - ROOM, is_slow=True),
-    Kind("elections", "/cluster/transfer", (transfer_leaderships,), count=FEW, idle_max=0,
-         nodes=3),
+    Kind(
+        "locks",
+        "lock /v1/locks /v1/lock-owners /lock /unlock /api/lock",
+        (f"LOCK.ACQUIRE lock:@ EXCLUSIVE owner:@ LEASE {HOUR_MS}",),
+        ("LOCK.RELEASE lock:@ owner:@",),
+    ),
+    Kind(
+        "queues",
+        "queue queue.kQueue queue.kCounters queue.kRemovedCounts /v1/queues "
+        "/queue/produce /api/queue",
+        ("QUEUE.PRODUCE reply:@ x",),
+        ("QUEUE.PURGE reply:@",),
+    ),
+    Kind(
+        "messages",
+        "queue.kMessage queue.kDeliveryState queue.kDedup",
+        ("QUEUE.PRODUCE jobs x KEY key@ ID id@",),
+        (acknowledge_all,),
+    ),
+    Kind(
+        "dead-letters",
+        "queue.kDead",
+        ("QUEUE.PRODUCE dead x", kill_messages),
+        prepare=("QUEUE.CONFIGURE dead DELIVERIES 1",),
+        finish=("DELETE /v1/queues/dead/messages?dead=true",),
+    ),
+    Kind(
+        "queue-writers", "queue.kWriter", ("QUEUE.APPEND rows writer@ 1 x",), ("QUEUE.PURGE rows",)
+    ),
+    Kind(
+        "queue-fences",
+        "queue.kFenceWatermark",
+        ("FENCE order:@ 5 QUEUE.PRODUCE fenced x",),
+        ("QUEUE.PURGE fenced",),
+    ),
+    Kind(
+        "runs",
+        "task task.kRun task.kTotals /v1/runs /api/tasks",
+        ("TASK.SUBMIT run@ task payload LAST",),
+        ("TASK.CANCEL run@",),
+    ),
+    Kind(
+        "tasks",
+        "task.kTask task.kSharedData task.kTestHistory task.kUnfitWorker /v1/attempts",
+        (run_tests,),
+    ),
+    Kind(
+        "workers",
+        "task.kWorker /v1/workers /api/workers /workers",
+        (f"TASK.REGISTER worker@ POOL pool@ LEASE {HOUR_MS}",),
+        ("TASK.LEAVE worker@ POOL pool@",),
+        idle_max=10_000 - ROOM,
+    ),
+    Kind(
+        "stream-jobs",
+        "stream.kJob stream.kSpec stream.kCheckpoint stream.kSavepoint "
+        "stream.kReport stream.kWorker stream.kTotals /v1/jobs /jobs /jobs/submit "
+        "/v1/stream-workers",
+        (run_jobs,),
+        (
+            "STREAM.CANCEL job@ POOL jobs",
+            "STREAM.LEAVE job@ POOL jobs",
+            "STREAM.DROP job@ POOL jobs",
+        ),
+        count=FEW,
+    ),
+    Kind(
+        "cache-regions",
+        "cache /v1/caches /cache /api/cache",
+        ("CACHE.CONFIGURE region@", "CACHE.PUT region@ key x", "CACHE.GET region@ key"),
+        ("CACHE.DROP region@", "DELETE /v1/keyspaces/region@"),
+        count=FEW,
+    ),
+    Kind(
+        "cached-values",
+        "",
+        ("CACHE.PUT pages key@ x", "CACHE.GET pages key@"),
+        ("CACHE.DELETE pages key@",),
+        prepare=("CACHE.CONFIGURE pages",),
+    ),
+    Kind(
+        "users",
+        "/access/users",
+        (add_users,),
+        ("DELETE /access/users/user@",),
+        count=FEW,
+        is_slow=True,
+    ),
+    Kind(
+        "tokens",
+        "/access/tokens",
+        (f"POST /access/tokens {body(name='token@')}",),
+        ("DELETE /access/tokens/token@",),
+        idle_max=10_000 - ROOM,
+        is_slow=True,
+    ),
+    Kind("elections", "/cluster/transfer", (transfer_leaderships,), count=FEW, idle_max=0, nodes=3),
 )
 
 
@@ -199,14 +314,24 @@ KINDS += (
     expiring_key("sorted-sets", "ZADD old-sorted:@ 1 x"),
     expiring_key("streams", "XADD old-stream:@ * a b"),
     expiring("fields", "HSET old-fields f@ x", f"HPEXPIRE old-fields {HOUR_MS} FIELDS 1 f@"),
-    expiring("indexed-keys", f"SET old:@ '{{\"n\":@}}' PX {HOUR_MS}",
-             prepare=(f"POST /v1/keyspaces {body(name='old')}", "KV.USE old",
-                      "KV.CREATEINDEX numbers n")),
+    expiring(
+        "indexed-keys",
+        f"SET old:@ '{{\"n\":@}}' PX {HOUR_MS}",
+        prepare=(
+            f"POST /v1/keyspaces {body(name='old')}",
+            "KV.USE old",
+            "KV.CREATEINDEX numbers n",
+        ),
+    ),
     expiring("locks", "LOCK.ACQUIRE old:@ EXCLUSIVE old:@ LEASE 1000"),
     expiring("messages", "QUEUE.PRODUCE old x KEY key@ TTL 1000"),
     expiring("workers", "TASK.REGISTER old@ POOL old@ LEASE 1000", count=10_000 - ROOM),
-    expiring("cached-values", f"CACHE.PUT old-pages key@ x TTL {HOUR_MS}",
-             "CACHE.GET old-pages key@", prepare=("CACHE.CONFIGURE old-pages",)),
+    expiring(
+        "cached-values",
+        f"CACHE.PUT old-pages key@ x TTL {HOUR_MS}",
+        "CACHE.GET old-pages key@",
+        prepare=("CACHE.CONFIGURE old-pages",),
+    ),
     expiring("tokens", f"POST /access/tokens {body(name='old@', ttl='10ms')}"),
 )
 

@@ -4,6 +4,7 @@
 The two are measured in turns and on the same core, and times are processor times. So other programs
 on the machine affect both alike.
 """
+
 import collections
 import concurrent.futures
 import contextlib
@@ -45,14 +46,16 @@ KINDS_AT_ONCE = 3  # with more, requests time out on a busy machine
 IDLE_FIGURES = ("idle", "request")
 
 # The count of each kind is divided by `divisor`, or by `slow_divisor`.
-Form = collections.namedtuple("Form",
-                              "divisor slow_divisor segment_bytes idle_seconds round_seconds")
+Form = collections.namedtuple(
+    "Form", "divisor slow_divisor segment_bytes idle_seconds round_seconds"
+)
 FULL, SHORT = Form(1, 1, 64 * MIB, 5, 0.1), Form(16, 64, 16 * MIB, 2, 0.01)
 
 
 @dataclasses.dataclass
 class Comparison:
     """One figure after N objects and after 16 N. A difference below `noise` passes."""
+
     kind: str
     mode: str
     figure: str
@@ -76,8 +79,9 @@ class Comparison:
 @functools.cache
 def template_of(step, digits):
     words = [word.replace("@", "@" * digits).encode() for word in shlex.split(step)]
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word)
-                                              for word in words)
+    return b"*%d\r\n" % len(words) + b"".join(
+        b"$%d\r\n%s\r\n" % (len(word), word) for word in words
+    )
 
 
 def commands_of(step, numbers):
@@ -192,9 +196,12 @@ class Subject(contextlib.ExitStack):
         self.directory, self.kinds, self.form = directory, kinds, form
 
     def start(self):
-        settings = {"storage.segment_bytes": f"{self.form.segment_bytes // MIB}MiB",
-                    "storage.sync": "interval", "cluster.partitions": 1,
-                    "http.connections_max": 100}  # which leaves the descriptors to the Redis port
+        settings = {
+            "storage.segment_bytes": f"{self.form.segment_bytes // MIB}MiB",
+            "storage.sync": "interval",
+            "cluster.partitions": 1,
+            "http.connections_max": 100,
+        }  # which leaves the descriptors to the Redis port
         with PORTS_LOCK:
             cluster = Cluster(self.directory, self.kinds[0].nodes, settings)
         self.cluster = self.enter_context(cluster)
@@ -202,8 +209,9 @@ class Subject(contextlib.ExitStack):
         shim = build(self.directory)
         self.machines = [Machine(node, shim) for node in self.nodes]
         self.cluster.start()
-        self.sessions = {kind.name: self.enter_context(Session(self.cluster, kind))
-                         for kind in self.kinds}
+        self.sessions = {
+            kind.name: self.enter_context(Session(self.cluster, kind)) for kind in self.kinds
+        }
 
     def live(self, divisor, retires):
         def live_one(session):
@@ -214,6 +222,7 @@ class Subject(contextlib.ExitStack):
             if retires:
                 session.run(kind.finish, [0])
             session.client.close()  # the node would close it when its clock jumps
+
         with concurrent.futures.ThreadPoolExecutor(KINDS_AT_ONCE) as pool:
             list(pool.map(live_one, self.sessions.values()))
 
@@ -231,15 +240,22 @@ class Subject(contextlib.ExitStack):
         return [group.get("applied") for group in self.nodes[0].status(60)["groups"]]
 
     def take_snapshots(self):
-        subprocess.run([BINARY, "backup", "-", "--node", f"127.0.0.1:{self.nodes[0].http}"],
-                       stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=True, timeout=300)
+        subprocess.run(
+            [BINARY, "backup", "-", "--node", f"127.0.0.1:{self.nodes[0].http}"],
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            check=True,
+            timeout=300,
+        )
 
     def cpu_seconds(self):
         return sum(cpu_seconds(node.process) for node in self.nodes)
 
     def memory_bytes(self):
-        return sum(int(re.search(r"VmRSS:\s+(\d+)", (each / "status").read_text())[1]) << 10
-                   for each in self._processes())
+        return sum(
+            int(re.search(r"VmRSS:\s+(\d+)", (each / "status").read_text())[1]) << 10
+            for each in self._processes()
+        )
 
     def descriptors(self):
         return sum(len(os.listdir(each / "fd")) for each in self._processes())
@@ -297,11 +313,14 @@ def compare_times(subjects, measure, *labels):
 def compare_at_rest(subjects, form, *labels):
     def sizes(figure, size_of, unit, noise):
         return Comparison(*labels, figure, *(size_of(each) / unit for each in subjects), noise)
+
     before, begun = [subject.cpu_seconds() for subject in subjects], time.monotonic()
     for _ in range(IDLE_ROUNDS_MAX):
         time.sleep(form.idle_seconds)
-        shares = [100 * (subject.cpu_seconds() - start) / (time.monotonic() - begun)
-                  for subject, start in zip(subjects, before)]
+        shares = [
+            100 * (subject.cpu_seconds() - start) / (time.monotonic() - begun)
+            for subject, start in zip(subjects, before)
+        ]
         if not (idle := Comparison(*labels, "idle", *shares, 1)).fails:
             break
     deadline = time.monotonic() + MEMORY_RETURN_SECONDS
@@ -309,14 +328,25 @@ def compare_at_rest(subjects, form, *labels):
         if time.monotonic() > deadline:
             break
         time.sleep(0.5)
-    return [idle, memory,
-            sizes("disk", Subject.disk_bytes, MIB, 2 * form.segment_bytes / MIB),
-            sizes("descriptors", Subject.descriptors, 1, 0)]
+    return [
+        idle,
+        memory,
+        sizes("disk", Subject.disk_bytes, MIB, 2 * form.segment_bytes / MIB),
+        sizes("descriptors", Subject.descriptors, 1, 0),
+    ]
 
 
 def compare_requests(subjects, kinds, mode):
-    return [compare_times(subjects, lambda each: each.request_micros(each.sessions[kind.name]),
-                          kind.name, mode, "request") for kind in kinds]
+    return [
+        compare_times(
+            subjects,
+            lambda each: each.request_micros(each.sessions[kind.name]),
+            kind.name,
+            mode,
+            "request",
+        )
+        for kind in kinds
+    ]
 
 
 def compare(directory, name, kinds, mode, form):
@@ -324,8 +354,10 @@ def compare(directory, name, kinds, mode, form):
     or "idle"."""
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    with (Subject(pathlib.Path(directory) / "young", kinds, form) as young,
-          Subject(pathlib.Path(directory) / "old", kinds, form) as old):
+    with (
+        Subject(pathlib.Path(directory) / "young", kinds, form) as young,
+        Subject(pathlib.Path(directory) / "old", kinds, form) as old,
+    ):
         subjects, core = (young, old), next(CORES)
         for subject, divisor in zip(subjects, (FACTOR, 1)):
             subject.start()
@@ -362,6 +394,7 @@ def compare_all(directory, runs, form):
         except Exception as error:
             error.add_note(f"in the run {run[0]}, {run[2]}")
             raise
+
     pool = concurrent.futures.ThreadPoolExecutor(RUNS_AT_ONCE)
     try:
         yield from pool.map(compare_one, itertools.count(), runs)
@@ -372,8 +405,10 @@ def compare_all(directory, runs, form):
 def runs_of(kinds, form):
     """Yields the name, kinds and mode of each run. In the short form, the kinds share clusters."""
     if form == SHORT:
-        groups = [[kind for kind in kinds if kind.nodes == nodes]
-                  for nodes in sorted({kind.nodes for kind in kinds})]
+        groups = [
+            [kind for kind in kinds if kind.nodes == nodes]
+            for nodes in sorted({kind.nodes for kind in kinds})
+        ]
     else:
         groups = [[kind] for kind in kinds]
     for group in groups:

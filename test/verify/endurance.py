@@ -5,6 +5,7 @@ It needs root. The exit code is 1 if a write is lost, if a process ends or a wor
 archive does not restore, or if memory, disk or descriptors grow.
 docs/reports/verify.md has the method.
 """
+
 import argparse
 import hashlib
 import json
@@ -34,8 +35,11 @@ OVERTIME_MAX = 1_200
 def find_programs(directory):
     """Returns the server, the folder of the Python client, and a description of their origin."""
     if binary := os.environ.get("QUORATE_BINARY"):
-        return (pathlib.Path(binary).resolve(), ROOT / "clients/python",
-                "`QUORATE_BINARY`, **not from the packages**")
+        return (
+            pathlib.Path(binary).resolve(),
+            ROOT / "clients/python",
+            "`QUORATE_BINARY`, **not from the packages**",
+        )
     packages = pathlib.Path(os.environ.get("QUORATE_PACKAGES") or ROOT / "build/package")
     if not (packages / "SHA256SUMS").exists():
         subprocess.run([ROOT / "dev", "package", packages], check=True)
@@ -45,8 +49,11 @@ def find_programs(directory):
     shutil.unpack_archive(wheel, directory / "python", "zip")
     with tarfile.open(packages / f"quorate-{wheel.name.split('-')[1]}.tar.gz") as sources:
         commit = sources.pax_headers["comment"]
-    return (directory / "usr/bin/quorate", directory / "python",
-            f"the Debian packages and the wheel of commit {commit[:8]}")
+    return (
+        directory / "usr/bin/quorate",
+        directory / "python",
+        f"the Debian packages and the wheel of commit {commit[:8]}",
+    )
 
 
 def run(results, minutes):
@@ -57,19 +64,35 @@ def run(results, minutes):
     results.mkdir(parents=True)
     binary, client, origin = find_programs(results / "programs")
     digest = hashlib.sha256(binary.read_bytes()).hexdigest()
-    plan = {"minutes": minutes, "date": time.strftime("%Y-%m-%d", time.gmtime()),
-            "server": f"{output_of(binary, 'version')}, SHA-256 {digest[:16]}, from {origin}",
-            "machine": describe_machine(),
-            "frameworks": {name: FRAMEWORKS[name]() for name in JOB_FRAMEWORKS}}
+    plan = {
+        "minutes": minutes,
+        "date": time.strftime("%Y-%m-%d", time.gmtime()),
+        "server": f"{output_of(binary, 'version')}, SHA-256 {digest[:16]}, from {origin}",
+        "machine": describe_machine(),
+        "frameworks": {name: FRAMEWORKS[name]() for name in JOB_FRAMEWORKS},
+    }
     (results / "plan.json").write_text(json.dumps(plan, default=str))
     print(f"endurance: {plan['server']}\nendurance: the logs are in {results}", flush=True)
     environment = {k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")}
-    environment.update(QUORATE_BINARY=str(binary),
-                       PYTHONPATH=os.pathsep.join([str(client), *sys.path]))
+    environment.update(
+        QUORATE_BINARY=str(binary), PYTHONPATH=os.pathsep.join([str(client), *sys.path])
+    )
     try:
-        subprocess.run(["setpriv", "--pdeathsig", "KILL", *ISOLATED, sys.executable,
-                        HERE / "endurance_run.py", results], env=environment, check=False,
-                       timeout=1.1 * minutes * 60 + OVERTIME_MAX, process_group=0)
+        subprocess.run(
+            [
+                "setpriv",
+                "--pdeathsig",
+                "KILL",
+                *ISOLATED,
+                sys.executable,
+                HERE / "endurance_run.py",
+                results,
+            ],
+            env=environment,
+            check=False,
+            timeout=1.1 * minutes * 60 + OVERTIME_MAX,
+            process_group=0,
+        )
     except subprocess.TimeoutExpired:
         print("endurance: the run hangs")
     except KeyboardInterrupt:
@@ -77,15 +100,28 @@ def run(results, minutes):
 
 
 def parse_arguments():
-    parser = argparse.ArgumentParser(prog="./dev verify endurance", description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--minutes", type=float, default=90, metavar="N",
-                        help="how long to run (90); with 0, only write the report of --results")
-    parser.add_argument("--results", type=lambda text: pathlib.Path(text).resolve(), metavar="DIR",
-                        default=ROOT / "build/endurance" / time.strftime("%Y%m%d-%H%M%S"),
-                        help="the directory for logs and results (a new one in build/endurance)")
-    parser.add_argument("--publish", action="store_true",
-                        help="also write the report into docs/reports/verify.md")
+    parser = argparse.ArgumentParser(
+        prog="./dev verify endurance",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument(
+        "--minutes",
+        type=float,
+        default=90,
+        metavar="N",
+        help="how long to run (90); with 0, only write the report of --results",
+    )
+    parser.add_argument(
+        "--results",
+        type=lambda text: pathlib.Path(text).resolve(),
+        metavar="DIR",
+        default=ROOT / "build/endurance" / time.strftime("%Y%m%d-%H%M%S"),
+        help="the directory for logs and results (a new one in build/endurance)",
+    )
+    parser.add_argument(
+        "--publish", action="store_true", help="also write the report into docs/reports/verify.md"
+    )
     return parser.parse_args()
 
 

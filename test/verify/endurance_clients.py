@@ -5,6 +5,7 @@ A workload executes numbered steps, and repeats each write under one idempotency
 acknowledged. So the number of steps determines every response and all stored data, and the ledger
 needs no history. A step checks the old data that it removes, which keeps the live data bounded.
 """
+
 import collections
 import contextlib
 import functools
@@ -25,8 +26,9 @@ STALLED_AFTER = 120
 
 def expect(subject, found, expected):
     if found != expected:
-        raise Defect(f"{subject} is {reprlib.repr(found)}, "
-                     f"but the ledger has {reprlib.repr(expected)}")
+        raise Defect(
+            f"{subject} is {reprlib.repr(found)}, but the ledger has {reprlib.repr(expected)}"
+        )
 
 
 def latest(number, count):
@@ -37,6 +39,7 @@ def latest(number, count):
 class Connection:
     """A Redis connection that fails over. It often reconnects to its home node, so that all nodes
     keep their clients, and so that a leak for each connection shows."""
+
     CALLS_MAX = 50
     TRANSIENT = ("CLUSTERDOWN", "BUSY", "TIMEOUT", "UNKNOWN")
 
@@ -45,10 +48,20 @@ class Connection:
             link.on_connect()
             link.send_command("KV.USE", keyspace)
             link.read_response()
-        options = {**OPTIONS, "socket_timeout": 2, "db": database, **credentials,
-                   "redis_connect_func": select_keyspace if keyspace else None}
-        self._links = [(redis.SSLConnection if credentials else redis.Connection)(
-            host=node.client_host, port=node.resp, **options) for node in nodes]
+
+        options = {
+            **OPTIONS,
+            "socket_timeout": 2,
+            "db": database,
+            **credentials,
+            "redis_connect_func": select_keyspace if keyspace else None,
+        }
+        self._links = [
+            (redis.SSLConnection if credentials else redis.Connection)(
+                host=node.client_host, port=node.resp, **options
+            )
+            for node in nodes
+        ]
         self._home = self._current = home % len(nodes)
         self._calls = 0
         self.in_database = functools.partial(Connection, nodes, home, keyspace, **credentials)
@@ -79,7 +92,8 @@ class Connection:
 
     def _is_transient(self, error):
         return str(error).startswith(self.TRANSIENT) or isinstance(
-            error, (redis.ConnectionError, redis.TimeoutError, redis.exceptions.ClusterDownError))
+            error, (redis.ConnectionError, redis.TimeoutError, redis.exceptions.ClusterDownError)
+        )
 
     def _move_to(self, index):
         self._links[self._current].disconnect()
@@ -107,6 +121,7 @@ class Workload:
 
 class Keys(Workload):
     """A script adds a string, a list element and a key that expires, and removes the oldest."""
+
     KEPT, VALUE_BYTES = 150, 8 << 10
     SCRIPT = """
         local number = redis.call('INCR', KEYS[1])
@@ -127,8 +142,15 @@ class Keys(Workload):
         if (oldest := number - self.KEPT) > 0:
             self._check_value(self.connection, oldest)
         keys = [f"{self.name}:{key}" for key in ("count", "list", number, oldest, f"ttl:{number}")]
-        count = self.timed(self.connection.once, "EVAL", self.SCRIPT, len(keys), *keys, self.KEPT,
-                           self._value(number))
+        count = self.timed(
+            self.connection.once,
+            "EVAL",
+            self.SCRIPT,
+            len(keys),
+            *keys,
+            self.KEPT,
+            self._value(number),
+        )
         expect("the counter", count, number)
 
     def check_stored(self, connection):
@@ -151,6 +173,7 @@ class Keys(Workload):
 
 class Backlog(Workload):
     """A long list of jobs. Each step pushes one at its tail, and pops one from its head."""
+
     LENGTH, JOB_BYTES, PAGE = 10_000, 2 << 10, 500
 
     def __init__(self, connection):
@@ -160,8 +183,9 @@ class Backlog(Workload):
             connection.once("RPUSH", "jobs", *self._jobs(first, self.PAGE))
 
     def execute(self, number):
-        length = self.timed(self.connection.once, "RPUSH", "jobs",
-                            *self._jobs(self.LENGTH + self.steps, 1))
+        length = self.timed(
+            self.connection.once, "RPUSH", "jobs", *self._jobs(self.LENGTH + self.steps, 1)
+        )
         expect("the length of the backlog", length, self.LENGTH + 1)
         expect("the oldest job", [self.connection.once("LPOP", "jobs")], self._jobs(self.steps, 1))
 
@@ -172,12 +196,15 @@ class Backlog(Workload):
             expect(f"the page of jobs at {first}", page, self._jobs(self.steps + first, self.PAGE))
 
     def _jobs(self, first, count):
-        return [random.Random(number).randbytes(self.JOB_BYTES)
-                for number in range(first, first + count)]
+        return [
+            random.Random(number).randbytes(self.JOB_BYTES)
+            for number in range(first, first + count)
+        ]
 
 
 class Locks(Workload):
     """Each step hands a lock to a new owner, which holds it until the next step."""
+
     ACQUIRE = ("LOCK.ACQUIRE", "lock", "EXCLUSIVE")
     LEASE_MS = 24 * 3_600_000  # the last owner must still hold the lock after the restores
 
@@ -188,12 +215,16 @@ class Locks(Workload):
     def execute(self, number):
         once = self.connection.once
         if number > 1:
-            expect("the token of a second holder", self.connection.call(
-                *self.ACQUIRE, f"rival-{number}", "LEASE", 1_000, "WAIT", 20), None)
+            expect(
+                "the token of a second holder",
+                self.connection.call(*self.ACQUIRE, f"rival-{number}", "LEASE", 1_000, "WAIT", 20),
+                None,
+            )
             once("LOCK.RELEASE", "lock", f"owner-{number - 1}")
         # A delayed request of a rival may get the lock now, until its lease expires.
-        while not (token := self.timed(once, *self.ACQUIRE, f"owner-{number}",
-                                       "LEASE", self.LEASE_MS)):
+        while not (
+            token := self.timed(once, *self.ACQUIRE, f"owner-{number}", "LEASE", self.LEASE_MS)
+        ):
             time.sleep(0.1)
         if token <= self.token:
             raise Defect(f"the token {token} follows the token {self.token}")
@@ -204,12 +235,16 @@ class Locks(Workload):
     def check_stored(self, connection):
         expect("the fenced counter", connection.call("GET", "fenced"), b"%d" % self.steps)
         holders = fields_of(connection.call("LOCK.INFO", "lock") or []).get(b"holders", [])
-        expect("the holder", [fields_of(each)[b"owner"] for each in holders],
-               [b"owner-%d" % self.steps])
+        expect(
+            "the holder",
+            [fields_of(each)[b"owner"] for each in holders],
+            [b"owner-%d" % self.steps],
+        )
 
 
 class Queue(Workload):
     """All messages have one key, so they must arrive in order. A backlog meets every fault."""
+
     BACKLOG = 50
 
     def __init__(self, addresses, **credentials):
@@ -227,12 +262,16 @@ class Queue(Workload):
 
     def check_stored(self, connection):
         messages = connection.call("QUEUE.PEEK", "mails", "COUNT", 2 * self.BACKLOG)
-        expect("the backlog", [int(fields_of(each)[b"body"]) for each in messages],
-               [*latest(self.steps, self.BACKLOG)])
+        expect(
+            "the backlog",
+            [int(fields_of(each)[b"body"]) for each in messages],
+            [*latest(self.steps, self.BACKLOG)],
+        )
 
 
 class Cache(Workload):
     """Every node reads a key before it is overwritten, and must not return that copy afterwards."""
+
     KEYS = 50
 
     def __init__(self, readers, addresses, **credentials):
@@ -261,6 +300,7 @@ class VolatileKeys(Workload):
 
     A new leader forgets the idempotency keys, so each attempt writes a value of its own. An attempt
     without a response may take effect at any later time."""
+
     CREATE = ("keyspace", "create", "pages", "--volatile", "--local-reads", "on")
     KEYS, VALUE_BYTES = 50, 16 << 10
 
@@ -299,6 +339,7 @@ class VolatileKeys(Workload):
 
 class StreamJob(Workload):
     """Event n happens in second n. The job must write the sum of each window exactly once."""
+
     WINDOW, KEPT = 10, 500
     NAME, EVENTS, SUMS = "stream job", "events", "sums"
     SCRIPT = f"""
@@ -330,9 +371,10 @@ class StreamJob(Workload):
     def check_stored(self, connection):
         def numbers(key):
             return [int(fields[1]) for _, fields in connection.call("XRANGE", key, "-", "+")]
+
         expect("the stream of events", numbers(self.EVENTS), [*latest(self.steps, self.KEPT)])
         stored = numbers(self.SUMS)
-        for total in map(self._sum, range(self.windows)[-self.KEPT // 2:]):
+        for total in map(self._sum, range(self.windows)[-self.KEPT // 2 :]):
             expect(f"the number of rows with the sum {total}", stored.count(total), 1)
 
     def _read_sums(self):
@@ -354,6 +396,7 @@ class StreamJob(Workload):
 
 class KeyedStreamJob(StreamJob):
     """Computes the same sums in Python. Each window is a key, whose timer writes its sum."""
+
     NAME, EVENTS, SUMS = "keyed stream job", "keyed_events", "keyed_sums"
     SCRIPT = f"""
         CREATE FUNCTION add_up(t TIMESTAMP, k BIGINT, n BIGINT) RETURNS BIGINT[] LANGUAGE python

@@ -4,6 +4,7 @@
 endurance.py starts this program in new mount and process namespaces. However it ends, the kernel
 then removes its processes and its network. All results go into a journal as they arise.
 """
+
 import collections
 import contextlib
 import itertools
@@ -20,8 +21,18 @@ import time
 import traceback
 
 from cluster import BINARY, Cluster
-from endurance_clients import (STALLED_AFTER, Backlog, Cache, Connection, KeyedStreamJob, Keys,
-                               Locks, Queue, StreamJob, VolatileKeys)
+from endurance_clients import (
+    STALLED_AFTER,
+    Backlog,
+    Cache,
+    Connection,
+    KeyedStreamJob,
+    Keys,
+    Locks,
+    Queue,
+    StreamJob,
+    VolatileKeys,
+)
 from loop_disk import run
 from network import Network, inside
 from redis_servers import ROOT_TOKEN, SETTINGS, BalancedNodes
@@ -30,8 +41,12 @@ from spill import SPILL_EVERYTHING, spilled_bytes
 from verify_servers import Defect, count_unequal
 
 # With small logs, the disk use reaches its bound within minutes, even at a moderate load.
-NODE_SETTINGS = {"consensus.preset": "production", "loop.io_threads": 2,
-                 "storage.snapshot_log_bytes": "1MiB", **SPILL_EVERYTHING}
+NODE_SETTINGS = {
+    "consensus.preset": "production",
+    "loop.io_threads": 2,
+    "storage.snapshot_log_bytes": "1MiB",
+    **SPILL_EVERYTHING,
+}
 STEP_SECONDS = 0.2
 # Seconds. A long outage outlasts the 10 s for which a node waits for a leader.
 SHORT, LONG = 4, 12
@@ -40,20 +55,25 @@ INTERVAL_MIN, INTERVAL_MAX = 15, 180
 # A fault has a method of Faults, and the arguments for it. A restart would hide a leak, so node 1
 # is never restarted, and the archiver and the stream worker only at the beginning.
 Fault = collections.namedtuple("Fault", "name method arguments seconds")
-FIRST_FAULTS = [Fault("kill the stream worker", "kill", ["stream worker"], SHORT),
-                Fault("kill the archiver and node 3", "kill", ["node 3", "archiver"], SHORT)]
-FAULTS = [Fault("isolate node 1", "partition", [(1, 2), (2, 1), (1, 3), (3, 1)], LONG),
-          Fault("kill node 2", "kill", ["node 2"], SHORT),
-          Fault("pause node 3", "pause", ["node 3"], LONG),
-          Fault("drop the packets from node 2", "partition", [(2, 1), (2, 3)], SHORT),
-          Fault("kill nodes 2 and 3", "kill", ["node 2", "node 3"], LONG),
-          Fault("pause node 1", "pause", ["node 1"], SHORT),
-          Fault("wipe node 3", "wipe", ["node 3"], SHORT),
-          Fault("isolate node 2", "partition", [(2, 1), (1, 2), (2, 3), (3, 2)], LONG),
-          Fault("cut the link of nodes 1 and 3", "partition", [(1, 3), (3, 1)], SHORT),
-          Fault("restart node 2 gracefully", "restart", ["node 2"], SHORT)]
-LAST_FAULT = Fault("kill everything", "kill",
-                   ["node 1", "node 2", "node 3", "archiver", "stream worker"], SHORT)
+FIRST_FAULTS = [
+    Fault("kill the stream worker", "kill", ["stream worker"], SHORT),
+    Fault("kill the archiver and node 3", "kill", ["node 3", "archiver"], SHORT),
+]
+FAULTS = [
+    Fault("isolate node 1", "partition", [(1, 2), (2, 1), (1, 3), (3, 1)], LONG),
+    Fault("kill node 2", "kill", ["node 2"], SHORT),
+    Fault("pause node 3", "pause", ["node 3"], LONG),
+    Fault("drop the packets from node 2", "partition", [(2, 1), (2, 3)], SHORT),
+    Fault("kill nodes 2 and 3", "kill", ["node 2", "node 3"], LONG),
+    Fault("pause node 1", "pause", ["node 1"], SHORT),
+    Fault("wipe node 3", "wipe", ["node 3"], SHORT),
+    Fault("isolate node 2", "partition", [(2, 1), (1, 2), (2, 3), (3, 2)], LONG),
+    Fault("cut the link of nodes 1 and 3", "partition", [(1, 3), (3, 1)], SHORT),
+    Fault("restart node 2 gracefully", "restart", ["node 2"], SHORT),
+]
+LAST_FAULT = Fault(
+    "kill everything", "kill", ["node 1", "node 2", "node 3", "archiver", "stream worker"], SHORT
+)
 
 
 def schedule(seconds):
@@ -62,13 +82,21 @@ def schedule(seconds):
     third = seconds / 3
     count = int(max(1, third // INTERVAL_MAX, min(len(FAULTS), third // INTERVAL_MIN)))
     faults = [*itertools.islice(itertools.chain(FIRST_FAULTS, itertools.cycle(FAULTS)), 2 * count)]
-    return [((index + 0.25) * third / count, fault)
-            for index, fault in enumerate(faults + faults[count:])]
+    return [
+        ((index + 0.25) * third / count, fault)
+        for index, fault in enumerate(faults + faults[count:])
+    ]
 
 
 def run_cli(*words, environment=None, binary=BINARY):
-    done = subprocess.run([binary, *words], env=environment, text=True, check=False,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    done = subprocess.run(
+        [binary, *words],
+        env=environment,
+        text=True,
+        check=False,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+    )
     if done.returncode != 0:
         raise Defect(f"quorate {' '.join(map(str, words))}: {done.stdout}")
     return done.stdout
@@ -118,8 +146,12 @@ class Daemon:
     def start(self):
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                ["setpriv", "--pdeathsig", "KILL", self.binary, *self.words], env=self.environment,
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                ["setpriv", "--pdeathsig", "KILL", self.binary, *self.words],
+                env=self.environment,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
 
     def kill(self):
         self.process.kill()
@@ -183,8 +215,10 @@ class Journal:
 
     def note(self, kind, text):
         self.write(kind, text=text)
-        print(f"endurance: {time.strftime('%T')}, minute {self.now() / 60:.1f}: {kind}: {text}",
-              flush=True)
+        print(
+            f"endurance: {time.strftime('%T')}, minute {self.now() / 60:.1f}: {kind}: {text}",
+            flush=True,
+        )
 
     @contextlib.contextmanager
     def catching(self, subject):
@@ -204,33 +238,59 @@ class Run:
         self.archive, self.whole_archive = directory / "archive", directory / "whole-archive"
         self.whole_archive.mkdir()
         self.addresses = ",".join(f"{node.host}:{node.http}" for node in nodes.servers)
-        self.environment = {**os.environ, "QUORATE_NODES": self.addresses,
-                            "QUORATE_TOKEN": ROOT_TOKEN, "QUORATE_TLS_AUTHORITY": nodes.authority}
+        self.environment = {
+            **os.environ,
+            "QUORATE_NODES": self.addresses,
+            "QUORATE_TOKEN": ROOT_TOKEN,
+            "QUORATE_TLS_AUTHORITY": nodes.authority,
+        }
         self.programs = {f"node {node.number}": node for node in nodes.servers}
         self.programs |= {"archiver": self.start_archiver(), "stream worker": self.start_job()}
-        self.applications = [Application(name, command, nodes, directory / name)
-                             for name, command in plan["frameworks"].items()]
+        self.applications = [
+            Application(name, command, nodes, directory / name)
+            for name, command in plan["frameworks"].items()
+        ]
         credentials = {"authority": nodes.authority, "token": ROOT_TOKEN}
         run_cli(*VolatileKeys.CREATE, environment=self.environment)
         self.jobs = [StreamJob(self.connect(0)), KeyedStreamJob(self.connect(2))]
-        self.workloads = [*(Keys(f"keys {home + 1}", self.connect(home)) for home in range(3)),
-                          Backlog(self.connect(0)), Locks(self.connect(1)),
-                          Queue(self.addresses, **credentials), *self.jobs,
-                          Cache([*map(self.connect, range(3))], self.addresses, **credentials),
-                          VolatileKeys([self.connect(home, "pages") for home in range(3)])]
+        self.workloads = [
+            *(Keys(f"keys {home + 1}", self.connect(home)) for home in range(3)),
+            Backlog(self.connect(0)),
+            Locks(self.connect(1)),
+            Queue(self.addresses, **credentials),
+            *self.jobs,
+            Cache([*map(self.connect, range(3))], self.addresses, **credentials),
+            VolatileKeys([self.connect(home, "pages") for home in range(3)]),
+        ]
         self.stopping = threading.Event()
         self.progress = {}  # for each workload, its count and the time at which that last changed
 
     def connect(self, home, keyspace=None):
-        return Connection(self.nodes.servers, home, keyspace, ssl_ca_certs=self.nodes.authority,
-                          password=ROOT_TOKEN)
+        return Connection(
+            self.nodes.servers,
+            home,
+            keyspace,
+            ssl_ca_certs=self.nodes.authority,
+            password=ROOT_TOKEN,
+        )
 
     def start_archiver(self):
         """The archive reaches its full size within the first third."""
         period = math.ceil(self.seconds / 18)
-        return Daemon(["backup", "follow", self.archive, "--base-every", f"{period}s",
-                       "--keep", f"{3 * period}s"],
-                      self.environment, self.archive, self.directory / "archiver.log")
+        return Daemon(
+            [
+                "backup",
+                "follow",
+                self.archive,
+                "--base-every",
+                f"{period}s",
+                "--keep",
+                f"{3 * period}s",
+            ],
+            self.environment,
+            self.archive,
+            self.directory / "archiver.log",
+        )
 
     def start_job(self):
         checkpoints = self.directory / "checkpoints"
@@ -240,9 +300,23 @@ class Run:
             script.write_text(job.SCRIPT)
             run_cli("stream", "submit", script, "--interval", "1s", environment=self.environment)
         ports = ",".join(f"{node.host}:{node.resp}" for node in self.nodes.servers)
-        return Daemon(["stream", "worker", "--cluster", ports, "--checkpoints", checkpoints,
-                       "--slots", "2", "--python", sys.executable],
-                      self.environment, checkpoints, self.directory / "stream-worker.log")
+        return Daemon(
+            [
+                "stream",
+                "worker",
+                "--cluster",
+                ports,
+                "--checkpoints",
+                checkpoints,
+                "--slots",
+                "2",
+                "--python",
+                sys.executable,
+            ],
+            self.environment,
+            checkpoints,
+            self.directory / "stream-worker.log",
+        )
 
     # ---- under load
 
@@ -257,8 +331,11 @@ class Run:
             self.supervise_until(lambda: self.journal.now() >= at)
             self.inject(fault)
         before = self.counts()
-        self.supervise_until(lambda: all(count > before[name] + StreamJob.WINDOW
-                                         for name, count in self.counts().items()))
+        self.supervise_until(
+            lambda: all(
+                count > before[name] + StreamJob.WINDOW for name, count in self.counts().items()
+            )
+        )
         self.stopping.set()
         for thread in threads:
             thread.join()
@@ -272,6 +349,7 @@ class Run:
                     due = time.monotonic() + seconds
                     action()
                     self.stopping.wait(due - time.monotonic())
+
         thread = threading.Thread(target=loop, daemon=True)
         thread.start()
         return thread
@@ -308,16 +386,22 @@ class Run:
 
     def counts(self):
         """Returns the steps of each workload, and the jobs that each framework has run."""
-        jobs = {each.name: (each.directory / "ran").stat().st_size // len("job-0000001\n")
-                for each in self.applications}
+        jobs = {
+            each.name: (each.directory / "ran").stat().st_size // len("job-0000001\n")
+            for each in self.applications
+        }
         return {each.name: each.steps for each in self.workloads} | jobs
 
     def sample(self):
         counts, now = self.counts(), self.journal.now()
-        usage = {name: {**process_usage(each.process.pid), "disk": disk_usage(each.data)}
-                 for name, each in self.programs.items()}
-        latencies = {each.name: [each.latencies.popleft() for _ in range(len(each.latencies))]
-                     for each in self.workloads}
+        usage = {
+            name: {**process_usage(each.process.pid), "disk": disk_usage(each.data)}
+            for name, each in self.programs.items()
+        }
+        latencies = {
+            each.name: [each.latencies.popleft() for _ in range(len(each.latencies))]
+            for each in self.workloads
+        }
         self.journal.write("sample", counts=counts, usage=usage, latencies=latencies)
         self.link_archive()
         for name, count in counts.items():

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests every guarantee of docs/guarantees.md in every situation, and prints the table. The exit
 code is 1 if a cell has failed, or could not run."""
+
 import argparse
 import datetime
 import os
@@ -51,12 +52,16 @@ class Results:
         return sum(list(row.values()).count(outcome) for row in self.rows.values())
 
     def text(self):
-        rows = [[test, *(row.get(name, "") for name in self.situations)]
-                for test, row in self.rows.items()]
+        rows = [
+            [test, *(row.get(name, "") for name in self.situations)]
+            for test, row in self.rows.items()
+        ]
         reasons = "".join(f"{number}. {reason}.\n" for reason, number in self.reasons.items())
-        return (f"On {datetime.date.today()}, {self.count(PASSED)} cells passed, and "
-                f"{self.count(FAILED)} failed. A number says why a test does not apply.\n\n"
-                f"{table(['test', *self.situations], rows)}\n{reasons}")
+        return (
+            f"On {datetime.date.today()}, {self.count(PASSED)} cells passed, and "
+            f"{self.count(FAILED)} failed. A number says why a test does not apply.\n\n"
+            f"{table(['test', *self.situations], rows)}\n{reasons}"
+        )
 
 
 def main():
@@ -66,12 +71,28 @@ def main():
     options = parser.parse_args()
     if options.old is None:
         from upgrade import build_previous_release
+
         options.old = build_previous_release("release")
     os.environ["QUORATE_OLD_BINARY"] = str(options.old.resolve())
     results = Results()
     # Most of the time is spent waiting for timeouts, so three situations run side by side.
-    code = pytest.main([str(HERE.parent / "guarantees"), "-v", "-rN", "--tb=short", "-m", "", "-k",
-                        "not random and not the_page", "-n", "3", "--dist", "loadgroup"], [results])
+    code = pytest.main(
+        [
+            str(HERE.parent / "guarantees"),
+            "-v",
+            "-rN",
+            "--tb=short",
+            "-m",
+            "",
+            "-k",
+            "not random and not the_page",
+            "-n",
+            "3",
+            "--dist",
+            "loadgroup",
+        ],
+        [results],
+    )
     print("\n" + results.text())
     if code != 0 or results.count(NOT_RUN) > 0:
         return 1

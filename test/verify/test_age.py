@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The short form of ./dev verify age, and the check that each kind of object has a case there."""
+
 import json
 import pathlib
 import random
@@ -56,15 +57,23 @@ def leak(session, numbers):
 def test_no_cost_grows_with_the_number_of_objects_except_for_a_deliberate_leak(directory):
     leaking = Kind("leak", "", (f"SET leak:@ {random.randbytes(4_000).hex()}",), (leak,))
     runs = [*runs_of(KINDS, SHORT), ("leak", [leaking], "retired")]
-    failures = [each for found in compare_all(directory, runs, SHORT) for each in found
-                if each.fails]
+    failures = [
+        each for found in compare_all(directory, runs, SHORT) for each in found if each.fails
+    ]
     assert not [each for each in failures if each.kind != "leak"]
     assert {"memory", "request"} <= {each.figure for each in failures}
 
 
-@pytest.mark.parametrize("mode, figure, old, fails", [
-    ("retired", "memory", 30, False), ("retired", "memory", 35, False),
-    ("retired", "memory", 36, True), ("idle", "memory", 900, False), ("idle", "idle", 36, True)])
+@pytest.mark.parametrize(
+    "mode, figure, old, fails",
+    [
+        ("retired", "memory", 30, False),
+        ("retired", "memory", 35, False),
+        ("retired", "memory", 36, True),
+        ("idle", "memory", 900, False),
+        ("idle", "idle", 36, True),
+    ],
+)
 def test_a_cost_fails_if_both_its_ratio_and_its_difference_are_too_large(mode, figure, old, fails):
     assert Comparison("kind", mode, figure, 20, old, noise=16).fails == fails
     assert not Comparison("kind", mode, figure, 200, 300, noise=16).fails

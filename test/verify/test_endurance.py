@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """./dev verify endurance can fail: on a lost write, on an incomplete archive, and on growth."""
+
 import pathlib
 import sys
 
@@ -8,8 +9,16 @@ import pytest
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "clients/python"))
 
 from cluster import Cluster
-from endurance_clients import (Backlog, Cache, Connection, Keys, Locks, Queue, StreamJob,
-                               VolatileKeys)
+from endurance_clients import (
+    Backlog,
+    Cache,
+    Connection,
+    Keys,
+    Locks,
+    Queue,
+    StreamJob,
+    VolatileKeys,
+)
 from endurance_report import BEGIN, NODES, RESOURCES, Report
 from endurance_run import FAULTS, FIRST_FAULTS, check_restore, run_cli, schedule
 from redis_servers import SETTINGS
@@ -36,8 +45,17 @@ def workloads(node):
     connection, address = Connection([node], 0), f"127.0.0.1:{node.http}"
     keys, queue, cache = Keys("keys", connection), Queue(address), Cache([connection], address)
     keys.KEPT = queue.BACKLOG = cache.KEYS = 5
-    made = {each.name: each for each in (keys, queue, cache, ShortBacklog(connection),
-                                         Locks(connection), StreamJob(connection))}
+    made = {
+        each.name: each
+        for each in (
+            keys,
+            queue,
+            cache,
+            ShortBacklog(connection),
+            Locks(connection),
+            StreamJob(connection),
+        )
+    }
     for workload in [*made.values()] * STEPS:
         workload.step()
     for total in (145, 45):
@@ -46,11 +64,20 @@ def workloads(node):
     return made
 
 
-@pytest.mark.parametrize("errors", [
-    {"keys": "DECR keys:count", "locks": "LOCK.BREAK lock", "cache": "SET cached:1 16",
-     "queue": "QUEUE.PURGE mails", "stream job": "XADD sums * total 145"},
-    {"keys": "SETRANGE keys:21 4000 damaged", "locks": "INCR fenced", "cache": "DEL cached:1"},
-    {"keys": "RPOP keys:list", "backlog": "LSET jobs 0 damaged"}])
+@pytest.mark.parametrize(
+    "errors",
+    [
+        {
+            "keys": "DECR keys:count",
+            "locks": "LOCK.BREAK lock",
+            "cache": "SET cached:1 16",
+            "queue": "QUEUE.PURGE mails",
+            "stream job": "XADD sums * total 145",
+        },
+        {"keys": "SETRANGE keys:21 4000 damaged", "locks": "INCR fenced", "cache": "DEL cached:1"},
+        {"keys": "RPOP keys:list", "backlog": "LSET jobs 0 damaged"},
+    ],
+)
 def test_the_next_step_and_the_final_check_both_find_a_planted_error(node, workloads, errors):
     connection = Connection([node], 0)
     for name, command in errors.items():
@@ -80,8 +107,16 @@ def test_a_volatile_value_may_be_lost_but_must_not_come_back(node):
 
 def test_an_archive_fails_if_it_lacks_the_last_write(node, workloads, tmp_path):
     archive = tmp_path / "archive"
-    run_cli("backup", "follow", archive, "--once", "--node", f"127.0.0.1:{node.http}",
-            "--timeout", "60s")
+    run_cli(
+        "backup",
+        "follow",
+        archive,
+        "--once",
+        "--node",
+        f"127.0.0.1:{node.http}",
+        "--timeout",
+        "60s",
+    )
     check_restore(archive, workloads.values(), tmp_path / "complete")
     workloads["stream job"].step()
     with pytest.raises(Defect, match="the stream of events"):
@@ -90,9 +125,18 @@ def test_an_archive_fails_if_it_lacks_the_last_write(node, workloads, tmp_path):
 
 def level_journal():
     """Three minutes with a sample in each second."""
-    return [*({"kind": "sample", "at": second, "counts": {"keys": second},
-               "usage": {name: dict.fromkeys(RESOURCES, 100) for name in PROGRAMS}}
-              for second in range(180)), {"kind": "finished"}]
+    return [
+        *(
+            {
+                "kind": "sample",
+                "at": second,
+                "counts": {"keys": second},
+                "usage": {name: dict.fromkeys(RESOURCES, 100) for name in PROGRAMS},
+            }
+            for second in range(180)
+        ),
+        {"kind": "finished"},
+    ]
 
 
 def failures(journal):
@@ -132,16 +176,23 @@ def test_a_run_fails_if_it_is_unfinished_or_has_a_failure_or_its_load_fades():
 
 def test_the_reported_slowest_write_does_not_overlap_an_outage():
     slow = {15: 5_000, 24: 4_000, 30: 3_000}
-    journal = [{"kind": "fault", "at": 10, "text": "kill"}, {"kind": "recovered", "at": 20},
-               *({**sample, "latencies": {"keys": [slow.get(sample["at"], 1)]}}
-                 for sample in level_journal()[:-1])]
+    journal = [
+        {"kind": "fault", "at": 10, "text": "kill"},
+        {"kind": "recovered", "at": 20},
+        *(
+            {**sample, "latencies": {"keys": [slow.get(sample["at"], 1)]}}
+            for sample in level_journal()[:-1]
+        ),
+    ]
     assert Report({"minutes": 3}, journal).slowest_write_between_faults() == 3_000
 
 
 @pytest.mark.parametrize("minutes", [20, 90, 1_440])
 def test_the_last_third_repeats_the_schedule_of_the_middle_third(minutes):
-    middle, last = ([fault for at, fault in schedule(minutes * 60) if at // (minutes * 20) == third]
-                    for third in (1, 2))
+    middle, last = (
+        [fault for at, fault in schedule(minutes * 60) if at // (minutes * 20) == third]
+        for third in (1, 2)
+    )
     assert middle == last and all(fault in last for fault in FAULTS)
     assert not any(fault in last for fault in FIRST_FAULTS)
 

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A node whose newest segment was truncated must not form a majority with a node that lags."""
+
 import os
 
 import pytest

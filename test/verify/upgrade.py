@@ -6,6 +6,7 @@ At the end it upgrades them, finalizes the upgrade, and uses the new commands.
 The exit code is 1 if an acknowledged write is lost, if replicas have unequal digests, or if the
 clients had to pause for too long. docs/reference/upgrades.md explains the procedure.
 """
+
 import argparse
 import contextlib
 import itertools
@@ -53,8 +54,9 @@ def build_previous_release(*targets):
     tree = ROOT / "build/baseline" / commit
     if not (tree / "dev").exists():
         tree.mkdir(parents=True, exist_ok=True)
-        archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE,
-                                 check=True).stdout
+        archive = subprocess.run(
+            ["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=True
+        ).stdout
         subprocess.run(["tar", "-x"], input=archive, cwd=tree, check=True)
     # Releases are built with Debian's compiler. A later one may not accept their sources.
     environment = {**os.environ, "CXX": "/usr/bin/c++"}
@@ -78,6 +80,7 @@ def connect(node):
 def try_new_commands(node):
     def last_reply(lines):
         return parsed(run_all(node.resp, [line.encode().split() for line in lines.split(";")])[-1])
+
     return [last_reply(f"DEL k; {setup}; {line}") for line, (setup, _) in NEW_COMMANDS.items()]
 
 
@@ -85,9 +88,13 @@ def in_random_context(words):
     """Returns commands that execute `words` alone, in a transaction or in a script. After ONCE,
     every replica stores the reply, which is then a part of its digest."""
     once = [b"ONCE", uuid.uuid4().hex.encode()]
-    return random.choice((
-        [once + words], [[b"MULTI"], words, [b"DEL", b"missing"], [b"EXEC"]],
-        [once + [b"EVAL", b"return redis.call(unpack(ARGV))", b"0", *words]]))
+    return random.choice(
+        (
+            [once + words],
+            [[b"MULTI"], words, [b"DEL", b"missing"], [b"EXEC"]],
+            [once + [b"EVAL", b"return redis.call(unpack(ARGV))", b"0", *words]],
+        )
+    )
 
 
 def reply_within(replies):
@@ -125,6 +132,7 @@ def transfer_leaderships(cluster, heir):
             for group in others:
                 client.post("/cluster/transfer", {"group": group, "to": heir.number})
         return f"node {heir.number} does not lead the groups {others}" if others else ""
+
     cluster.wait(look)
 
 
@@ -146,8 +154,10 @@ def compare_releases(binaries, rounds):
                 assert not any(map(count_unequal, nodes)), "the replicas have unequal digests"
         errors = errors_among(replies["1gb"])
         assert any(reply.startswith(b"-OOM") for reply in replies["1"])
-        print(f"both releases agree on {len(replies['1gb'])} commands, of which {len(errors)} "
-              f"failed, and on {len(replies['1'])} more without memory")
+        print(
+            f"both releases agree on {len(replies['1gb'])} commands, of which {len(errors)} "
+            f"failed, and on {len(replies['1'])} more without memory"
+        )
 
 
 class Writer(threading.Thread):
@@ -174,12 +184,22 @@ class Writer(threading.Thread):
         """Only the digests judge these commands, so some may fail."""
         key, batch = self.tag + "group", client.pipeline(transaction=False)
         old, consumer = max(number - random.randrange(8), 1), f"c{random.randrange(4)}"
-        for command in (f"XGROUP CREATE {key} g 0 MKSTREAM", f"XADD {key} MAXLEN 9 {number} f v",
-                        *random.sample([
-                            f"XREADGROUP GROUP g {consumer} COUNT 2 STREAMS {key} >",
-                            f"XCLAIM {key} g {consumer} 0 {old}", f"XACK {key} g {old}",
-                            f"XAUTOCLAIM {key} g {consumer} 0 0", f"XDEL {key} {old}",
-                            f"XSETID {key} {old}", f"XGROUP DELCONSUMER {key} g {consumer}"], 3)):
+        for command in (
+            f"XGROUP CREATE {key} g 0 MKSTREAM",
+            f"XADD {key} MAXLEN 9 {number} f v",
+            *random.sample(
+                [
+                    f"XREADGROUP GROUP g {consumer} COUNT 2 STREAMS {key} >",
+                    f"XCLAIM {key} g {consumer} 0 {old}",
+                    f"XACK {key} g {old}",
+                    f"XAUTOCLAIM {key} g {consumer} 0 0",
+                    f"XDEL {key} {old}",
+                    f"XSETID {key} {old}",
+                    f"XGROUP DELCONSUMER {key} g {consumer}",
+                ],
+                3,
+            ),
+        ):
             batch.execute_command(*command.split())
         batch.execute(raise_on_error=False)
 
@@ -205,8 +225,13 @@ class Writer(threading.Thread):
         while page := client.xrange(self.tag + "stream", first, count=10_000):
             entries += [fields["n"] for _, fields in page]
             first = "(" + page[-1][0]
-        stored = [entries, client.hkeys(self.tag + "hash"), client.smembers(self.tag + "set"),
-                  client.lrange(self.tag + "list", 0, -1), client.zrange(self.tag + "zset", 0, -1)]
+        stored = [
+            entries,
+            client.hkeys(self.tag + "hash"),
+            client.smembers(self.tag + "set"),
+            client.lrange(self.tag + "list", 0, -1),
+            client.zrange(self.tag + "zset", 0, -1),
+        ]
         return sum(len(set(self.acknowledged) - set(numbers)) for numbers in stored)
 
 
@@ -233,15 +258,26 @@ class Upgrades:
         for node in self.nodes:
             node.binary = self.old
         cluster.start()
-        run_cli("keyspace", "create", RANDOM_KEYSPACE, "--node", f"127.0.0.1:{self.nodes[0].http}",
-                binary=self.old)
+        run_cli(
+            "keyspace",
+            "create",
+            RANDOM_KEYSPACE,
+            "--node",
+            f"127.0.0.1:{self.nodes[0].http}",
+            binary=self.old,
+        )
         self.writers = [Writer(number, self.nodes) for number in range(WRITERS)]
 
     def wait_until_all_may_stop(self):
         """The guide tells the operator to wait for this, at a node of either release."""
-        self.cluster.wait(lambda: [
-            f"node {asked.number} says of node {each['id']}: {each['may_stop_why']}"
-            for asked in self.nodes for each in asked.status(30)["nodes"] if not each["may_stop"]])
+        self.cluster.wait(
+            lambda: [
+                f"node {asked.number} says of node {each['id']}: {each['may_stop_why']}"
+                for asked in self.nodes
+                for each in asked.status(30)["nodes"]
+                if not each["may_stop"]
+            ]
+        )
 
     def restart(self, node, binary, kills):
         self.wait_until_all_may_stop()
@@ -275,9 +311,13 @@ class Upgrades:
                     self.random_commands += len(replies) - len(errors_among(replies))
 
     def finalize(self):
-        return subprocess.run([self.new, *FINALIZE.split()[1:], "--node",
-                               f"127.0.0.1:{self.nodes[0].http}"], text=True, check=False,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        return subprocess.run(
+            [self.new, *FINALIZE.split()[1:], "--node", f"127.0.0.1:{self.nodes[0].http}"],
+            text=True,
+            check=False,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
 
     def check_new_commands_are_refused(self):
         """An old node lets a new option into the log, where the new replicas must refuse it too."""
@@ -298,8 +338,12 @@ class Upgrades:
         self.cluster.wait(lambda: "" if first.status(30)["upgrade"] == "ready" else "not ready")
         with self.waiting_at(self.nodes):
             assert (done := self.finalize()).returncode == 0, done.stdout
-            self.cluster.wait(lambda: any(node.status(30)["format_level"] == old_level
-                                          for node in self.nodes) and "the old level is active")
+            self.cluster.wait(
+                lambda: (
+                    any(node.status(30)["format_level"] == old_level for node in self.nodes)
+                    and "the old level is active"
+                )
+            )
         for node in self.nodes:
             replies = try_new_commands(node)
             assert replies == [reply for _, reply in NEW_COMMANDS.values()], replies
@@ -308,8 +352,12 @@ class Upgrades:
     def check_refused_downgrade(self, node):
         def files():
             """Every start removes the spill files, whose bodies are in the log or a snapshot."""
-            return {path: path.read_bytes() for path in node.data.rglob("*")
-                    if path.is_file() and path.name != "crashes" and path.parent.name != "spill"}
+            return {
+                path: path.read_bytes()
+                for path in node.data.rglob("*")
+                if path.is_file() and path.name != "crashes" and path.parent.name != "spill"
+            }
+
         self.unequal += count_unequal(node)
         node.stop()
         before = files()
@@ -348,17 +396,20 @@ class Upgrades:
         return max(writer.longest_pause for writer in self.writers)
 
     def summary(self):
-        return (f"{sum(len(writer.acknowledged) for writer in self.writers)} rounds of writes, "
-                f"{self.random_commands} random commands, {self.kills} kills, "
-                f"{self.unequal} unequal digests, longest pause {self.longest_pause():.2f} s")
+        return (
+            f"{sum(len(writer.acknowledged) for writer in self.writers)} rounds of writes, "
+            f"{self.random_commands} random commands, {self.kills} kills, "
+            f"{self.unequal} unequal digests, longest pause {self.longest_pause():.2f} s"
+        )
 
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev verify upgrade", description=__doc__)
     parser.add_argument("--cycles", type=int, default=30, help="from old to new and back (30)")
     parser.add_argument("--old", type=pathlib.Path, help="the server of the previous release")
-    parser.add_argument("--aged", action="store_true",
-                        help="first give the cluster a long history and stream jobs")
+    parser.add_argument(
+        "--aged", action="store_true", help="first give the cluster a long history and stream jobs"
+    )
     options = parser.parse_args()
     old = find_old_server(options)
     compare_releases((old, BINARY, old), options.cycles)
@@ -370,10 +421,18 @@ def main():
         with AgedCluster(cluster, old) if options.aged else contextlib.nullcontext() as aged:
             upgrades.run(options.cycles, aged)
         errors = [error for writer in upgrades.writers for error in writer.errors]
-        cluster.keeps = bool(upgrades.lost or upgrades.unequal or errors or
-                             upgrades.longest_pause() > PAUSE_SECONDS_MAX)
-    print(f"{'FAILED' if cluster.keeps else 'passed'}: {upgrades.summary()}, "
-          f"{upgrades.lost} lost writes, {len(errors)} errors", *errors[:3], sep="\n  ")
+        cluster.keeps = bool(
+            upgrades.lost
+            or upgrades.unequal
+            or errors
+            or upgrades.longest_pause() > PAUSE_SECONDS_MAX
+        )
+    print(
+        f"{'FAILED' if cluster.keeps else 'passed'}: {upgrades.summary()}, "
+        f"{upgrades.lost} lost writes, {len(errors)} errors",
+        *errors[:3],
+        sep="\n  ",
+    )
     return 1 if cluster.keeps else 0
 
 

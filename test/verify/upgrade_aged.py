@@ -4,6 +4,7 @@
 Releases have differed in how they store or expire each of these objects. During the upgrade, the
 workloads of the endurance run use the cluster, and compare every response with their ledgers.
 """
+
 import concurrent.futures
 import contextlib
 import itertools
@@ -16,8 +17,19 @@ import threading
 import redis
 
 from cluster import BINARY
-from endurance_clients import (STALLED_AFTER, Cache, Connection, KeyedStreamJob, Keys, Locks, Queue,
-                               StreamJob, VolatileKeys, Workload, expect)
+from endurance_clients import (
+    STALLED_AFTER,
+    Cache,
+    Connection,
+    KeyedStreamJob,
+    Keys,
+    Locks,
+    Queue,
+    StreamJob,
+    VolatileKeys,
+    Workload,
+    expect,
+)
 from endurance_run import STEP_SECONDS, Daemon, check_restore, run_cli
 from upgrade_waiters import Waiters
 from verify_clients import fields_of
@@ -36,12 +48,18 @@ def run_pipeline(node, commands):
 
 class Queues:
     """Many are empty, and one has a setting."""
+
     COUNT = 20_000
 
     def __init__(self, node):
         # The names share a slot, so that the commands can be pipelined.
-        run_pipeline(node, [("QUEUE.PRODUCE", f"{{reply}}:{number}", "x", "TTL", 1)
-                            for number in range(self.COUNT)])
+        run_pipeline(
+            node,
+            [
+                ("QUEUE.PRODUCE", f"{{reply}}:{number}", "x", "TTL", 1)
+                for number in range(self.COUNT)
+            ],
+        )
         run_pipeline(node, [("QUEUE.SET", "configured", "DELIVERIES", 7)])
 
     def check_stored(self, connection):
@@ -50,11 +68,13 @@ class Queues:
 
 class SpilledMessages:
     """A node keeps 64 MiB of bodies in memory, and the rest in files."""
+
     COUNT, BODY_BYTES = 10_000, 8 << 10
 
     def __init__(self, node):
-        run_pipeline(node, [("QUEUE.PRODUCE", "backlog", self._body(number))
-                            for number in range(self.COUNT)])
+        run_pipeline(
+            node, [("QUEUE.PRODUCE", "backlog", self._body(number)) for number in range(self.COUNT)]
+        )
 
     def check_stored(self, connection):
         number, after = 0, 0
@@ -70,15 +90,24 @@ class SpilledMessages:
 
 class Fences:
     """In databases 1 to 15, level 4 has kept the fences of HTTP and of Redis commands apart."""
+
     COUNT, TOKEN = 2_000, 5
     SAMPLES = range(0, COUNT, 100)
     WRITES = ("SET", "order", "x"), ("QUEUE.PRODUCE", "orders", "x", "TTL", 1)
 
     def __init__(self, node, database):
         self.database = database
-        run_pipeline(node, [("SELECT", database),
-                            *(("FENCE", self._name(number), self.TOKEN, *write)
-                              for write in self.WRITES for number in range(self.COUNT))])
+        run_pipeline(
+            node,
+            [
+                ("SELECT", database),
+                *(
+                    ("FENCE", self._name(number), self.TOKEN, *write)
+                    for write in self.WRITES
+                    for number in range(self.COUNT)
+                ),
+            ],
+        )
         for number in self.SAMPLES:
             expect("the status of a put", self._put(node, f"http{number}", self.TOKEN), 200)
 
@@ -92,8 +121,11 @@ class Fences:
         connection = Connection([node], 0, database=self.database)
         for suffix in (*self.SAMPLES, *(f"http{number}" for number in self.SAMPLES)):
             self._check_refused(connection, suffix, self.WRITES[0])
-            expect("the status of a put with an old token",
-                   self._put(node, suffix, self.TOKEN - 1), 412)
+            expect(
+                "the status of a put with an old token",
+                self._put(node, suffix, self.TOKEN - 1),
+                412,
+            )
 
     def _name(self, suffix):
         return f"order:{self.database}:{suffix}"
@@ -114,6 +146,7 @@ class Fences:
 
 class Tasks:
     """Every other run has ended. The others wait for a worker."""
+
     RUNS = 2_000
 
     def __init__(self, node):
@@ -130,17 +163,21 @@ class Tasks:
         """Acts as a worker, which must get each waiting task once."""
         client, payloads = node.client(60), []
         worker = client.put("/v1/workers/last", '{"cpu": 100, "lease": "5m"}').json()
-        while tasks := client.post("/v1/workers/last/take", {
-                "instance": worker["instance"], "number": len(payloads) + 1,
-                "limit": 100}).json()["tasks"]:
+        while tasks := client.post(
+            "/v1/workers/last/take",
+            {"instance": worker["instance"], "number": len(payloads) + 1, "limit": 100},
+        ).json()["tasks"]:
             payloads += [task["payload"] for task in tasks]
-            assert client.post("/v1/attempts/report", {"results": [
-                {"attempt": task["attempt"], "verdict": "passed"} for task in tasks]}).ok
+            assert client.post(
+                "/v1/attempts/report",
+                {"results": [{"attempt": task["attempt"], "verdict": "passed"} for task in tasks]},
+            ).ok
         expect("the list of tasks", sorted(payloads), sorted(self.runs[::2]))
 
 
 class Commands(Workload):
     """The clients of both releases take turns to run a command on a task worker."""
+
     POOL = "--pool", "commands"
 
     def __init__(self, binaries, environment):
@@ -148,14 +185,23 @@ class Commands(Workload):
         self.binaries, self.environment = binaries, environment
 
     def execute(self, number):
-        output = run_cli("exec", *self.POOL, "--wait", f"{STALLED_AFTER}s", "--", "echo",
-                         f"step {number}", environment=self.environment,
-                         binary=self.binaries[number % len(self.binaries)])
+        output = run_cli(
+            "exec",
+            *self.POOL,
+            "--wait",
+            f"{STALLED_AFTER}s",
+            "--",
+            "echo",
+            f"step {number}",
+            environment=self.environment,
+            binary=self.binaries[number % len(self.binaries)],
+        )
         expect("the output of the command", output, f"step {number}\n")
 
 
 class SmallWrites:
     """Each is a log entry of its own. A node takes a snapshot after 100,000."""
+
     COUNT = 250_000
 
     def __init__(self, node):
@@ -178,16 +224,26 @@ class AgedCluster:
         self.environment = {**os.environ, "QUORATE_NODES": addresses}
         self._run_old(*VolatileKeys.CREATE)
         self.jobs = [StreamJob(self.connect(0)), KeyedStreamJob(self.connect(1))]
-        self.workloads = [*self.jobs, Keys("keys", self.connect(1)), Locks(self.connect(2)),
-                          Queue(addresses), Cache([*map(self.connect, range(3))], addresses),
-                          VolatileKeys([self.connect(home, "pages") for home in range(3)])]
+        self.workloads = [
+            *self.jobs,
+            Keys("keys", self.connect(1)),
+            Locks(self.connect(2)),
+            Queue(addresses),
+            Cache([*map(self.connect, range(3))], addresses),
+            VolatileKeys([self.connect(home, "pages") for home in range(3)]),
+        ]
         self.waiters = Waiters(self.nodes)
         self.stopping, self.loads = threading.Event(), []
         self.worker = self._start_jobs()
         self.commands = Commands((old, BINARY), self.environment)
         state = self.directory / "task-worker"
-        self.task_worker = Daemon(["worker", *Commands.POOL, "--dir", state], self.environment,
-                                  state, state.with_suffix(".log"), old)
+        self.task_worker = Daemon(
+            ["worker", *Commands.POOL, "--dir", state],
+            self.environment,
+            state,
+            state.with_suffix(".log"),
+            old,
+        )
         first = self.nodes[0]
         self.tasks = Tasks(first)
         self.fences = [Fences(first, database) for database in (0, 1, 15)]
@@ -204,9 +260,11 @@ class AgedCluster:
 
     def __enter__(self):
         """Starts the workloads."""
+
         def repeat(workload):
             while not self.stopping.wait(STEP_SECONDS):
                 workload.step()
+
         workloads = [*self.workloads, self.commands]
         pool = concurrent.futures.ThreadPoolExecutor(len(workloads))
         self.loads = [pool.submit(repeat, workload) for workload in workloads]
@@ -251,10 +309,12 @@ class AgedCluster:
         run_cli("backup", "follow", "--once", archive, environment=self.environment)
         check_restore(archive, self.objects, self.directory / "restored")
         self.tasks.finish(self.nodes[0])
-        print(f"all aged objects are intact, also in the archive of both releases; the stream jobs "
-              f"have written each of {sum(job.windows for job in self.jobs)} sums once; "
-              f"{self.waiters.served} waiting clients were served; the old task worker has run "
-              f"{self.commands.steps} commands")
+        print(
+            f"all aged objects are intact, also in the archive of both releases; the stream jobs "
+            f"have written each of {sum(job.windows for job in self.jobs)} sums once; "
+            f"{self.waiters.served} waiting clients were served; the old task worker has run "
+            f"{self.commands.steps} commands"
+        )
 
     def _start_jobs(self):
         checkpoints = self.directory / "checkpoints"
@@ -264,15 +324,34 @@ class AgedCluster:
             script.write_text(job.SCRIPT)
             self._run_old("stream", "submit", script, "--interval", "1s")
         ports = ",".join(f"127.0.0.1:{node.resp}" for node in self.nodes)
-        return Daemon(["stream", "worker", "--cluster", ports, "--checkpoints", checkpoints,
-                       "--slots", "2", "--python", sys.executable],
-                      self.environment, checkpoints, self.directory / "stream-worker.log", self.old)
+        return Daemon(
+            [
+                "stream",
+                "worker",
+                "--cluster",
+                ports,
+                "--checkpoints",
+                checkpoints,
+                "--slots",
+                "2",
+                "--python",
+                sys.executable,
+            ],
+            self.environment,
+            checkpoints,
+            self.directory / "stream-worker.log",
+            self.old,
+        )
 
     def _wait_for_jobs(self):
         """Waits for the sums of the windows that are open now."""
         windows = {job: job.steps // job.WINDOW for job in self.jobs}
-        self.cluster.wait(lambda: next((f"the {job.NAME} has stalled" for job in self.jobs
-                                        if job.windows <= windows[job]), ""))
+        self.cluster.wait(
+            lambda: next(
+                (f"the {job.NAME} has stalled" for job in self.jobs if job.windows <= windows[job]),
+                "",
+            )
+        )
 
     def _check_old_files(self, name, *command):
         """The old release writes a backup or an archive, and this build restores it."""
@@ -281,8 +360,9 @@ class AgedCluster:
         for job in self.jobs:
             job.wait_for_sums(job.steps)
         self._run_old(*command, self.directory / name)
-        check_restore(self.directory / name, self.objects + self.workloads,
-                      self.directory / "restored")
+        check_restore(
+            self.directory / name, self.objects + self.workloads, self.directory / "restored"
+        )
         print(f"this build has restored the old release's {name}", flush=True)
 
     def _run_old(self, *words):

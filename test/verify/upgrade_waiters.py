@@ -4,6 +4,7 @@
 Each kind is a context manager. On entry, a client begins to wait at `node`. On exit, the manager
 causes the event through the connection `peer`, and checks what the client gets.
 """
+
 import concurrent.futures
 import contextlib
 import itertools
@@ -132,17 +133,23 @@ def cache_loader(node, _, name):
 @waiter
 def task_worker_and_follower(node, _, name):
     with contextlib.closing(node.client(STALLED_AFTER)) as client:
-        worker = client.insist("PUT", f"/v1/workers/{name}",
-                               json.dumps({"pool": name, "lease": "10m"})).json()
+        worker = client.insist(
+            "PUT", f"/v1/workers/{name}", json.dumps({"pool": name, "lease": "10m"})
+        ).json()
     post(node, "/v1/runs/run/tasks", pool=name, tasks=[{"name": "first", "labels": ["nobody"]}])
-    taken = _threads.submit(post, node, f"/v1/workers/{name}/take", pool=name, number=1, wait="5m",
-                            **worker)
+    taken = _threads.submit(
+        post, node, f"/v1/workers/{name}/take", pool=name, number=1, wait="5m", **worker
+    )
     with streamed(node, f"/v1/runs/run/follow?pool={name}&only_ends=true") as events:
         yield
         post(node, "/v1/runs/run/tasks", pool=name, tasks=[{"name": "second"}])
         [task] = taken.result()["tasks"]
-        post(node, "/v1/attempts/report", pool=name,
-             results=[{"attempt": task["attempt"], "verdict": "passed"}])
+        post(
+            node,
+            "/v1/attempts/report",
+            pool=name,
+            results=[{"attempt": task["attempt"], "verdict": "passed"}],
+        )
         expect("the verdict", (event := next(events)).get("verdict", event), "passed")
 
 

@@ -4,6 +4,7 @@
 Power cuts and partitions need root. The exit code is 1 if Quorate fails, if a history is undecided,
 or if the control without syncs loses nothing. docs/reports/verify.md explains the method.
 """
+
 import argparse
 import collections
 import hashlib
@@ -55,11 +56,23 @@ class Launcher:
         directory = self.results / f"session-{secrets.token_hex(4)}"
         directory.mkdir()
         (directory / "plan.json").write_text(json.dumps(plan))
-        command = ["setpriv", "--pdeathsig", "KILL", *([] if self.refusal else ISOLATED),
-                   sys.executable, HERE / "verify_session.py", directory]
+        command = [
+            "setpriv",
+            "--pdeathsig",
+            "KILL",
+            *([] if self.refusal else ISOLATED),
+            sys.executable,
+            HERE / "verify_session.py",
+            directory,
+        ]
         with open(directory / "log", "w") as log:
-            process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True,
-                                       env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)})
+            process = subprocess.Popen(
+                command,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
+            )
         return process, directory
 
     def probe(self):
@@ -83,39 +96,70 @@ def make_plans(missing):
     available = {None: True, "disks": bool(filesystems), "network": "network" not in missing}
     faults = {name: fault.weight for name, fault in FAULTS.items() if available[fault.needs]}
     common = {"system": "quorate", "faults": faults, "network": available["network"]}
-    tested = [{**common, "name": f"{filesystem or 'no own disk'}, {engine}", "timeout": TIMEOUT,
-               "filesystem": filesystem, "settings": {"storage.engine": engine},
-               "is_control": False, "serves_with_two": True}
-              for filesystem in filesystems or [None] for engine in engines]
+    tested = [
+        {
+            **common,
+            "name": f"{filesystem or 'no own disk'}, {engine}",
+            "timeout": TIMEOUT,
+            "filesystem": filesystem,
+            "settings": {"storage.engine": engine},
+            "is_control": False,
+            "serves_with_two": True,
+        }
+        for filesystem in filesystems or [None]
+        for engine in engines
+    ]
     controls = []
     if filesystems:
-        control = {**tested[0], "is_control": True, "serves_with_two": False,
-                   "timeout": CONTROL_TIMEOUT}
-        controls.append({**control, "name": verify_report.UNSYNCED,
-                         "settings": {**control["settings"], "storage.sync": "never"}})
+        control = {
+            **tested[0],
+            "is_control": True,
+            "serves_with_two": False,
+            "timeout": CONTROL_TIMEOUT,
+        }
+        controls.append(
+            {
+                **control,
+                "name": verify_report.UNSYNCED,
+                "settings": {**control["settings"], "storage.sync": "never"},
+            }
+        )
         if available["network"] and "valkey" not in missing:
             version = re.search(r"v=(\S+)", output_of("valkey-server", "--version"))[1]
-            controls.append({**control, "name": f"Valkey {version}", "system": "valkey",
-                             "faults": VALKEY_FAULTS})
+            controls.append(
+                {
+                    **control,
+                    "name": f"Valkey {version}",
+                    "system": "valkey",
+                    "faults": VALKEY_FAULTS,
+                }
+            )
     return tested, controls
 
 
 def describe_machine():
     model = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
-    return (f"{os.cpu_count()} cores of {model[1] if model else platform.machine()}, "
-            f"Linux {platform.release()}")
+    return (
+        f"{os.cpu_count()} cores of {model[1] if model else platform.machine()}, "
+        f"Linux {platform.release()}"
+    )
 
 
 def describe_run(arguments, missing):
-    commit = arguments.commit or output_of("git", "-C", ROOT, "describe", "--always", "--dirty",
-                                           "--exclude=*")
+    commit = arguments.commit or output_of(
+        "git", "-C", ROOT, "describe", "--always", "--dirty", "--exclude=*"
+    )
     digest = hashlib.sha256(pathlib.Path(BINARY).read_bytes()).hexdigest()
-    return {"command": re.sub(r"(?<=--results[ =])\S+", "DIR",
-                              shlex.join(["./dev", "verify", *sys.argv[1:]])),
-            "date": time.strftime("%Y-%m-%d", time.gmtime()), "missing": missing,
-            "server": f"{output_of(BINARY, 'version')}, commit {commit or 'unknown'}, "
-                      f"SHA-256 {digest[:16]}",
-            "machine": describe_machine()}
+    return {
+        "command": re.sub(
+            r"(?<=--results[ =])\S+", "DIR", shlex.join(["./dev", "verify", *sys.argv[1:]])
+        ),
+        "date": time.strftime("%Y-%m-%d", time.gmtime()),
+        "missing": missing,
+        "server": f"{output_of(BINARY, 'version')}, commit {commit or 'unknown'}, "
+        f"SHA-256 {digest[:16]}",
+        "machine": describe_machine(),
+    }
 
 
 def collect(plan, directory, run):
@@ -124,18 +168,31 @@ def collect(plan, directory, run):
         result = json.loads((directory / "result.json").read_text())
     except FileNotFoundError:
         last_line = (directory / "log").read_text().strip().rpartition("\n")[2]
-        result = {"defect": f"the session did not finish: {last_line}", "rounds": [],
-                  "workloads": {}, "not_passed": {}}
-    session = {"name": plan["name"], "is_control": plan["is_control"], "seed": plan["seed"],
-               "directory": directory.name, "run": run, **result}
+        result = {
+            "defect": f"the session did not finish: {last_line}",
+            "rounds": [],
+            "workloads": {},
+            "not_passed": {},
+        }
+    session = {
+        "name": plan["name"],
+        "is_control": plan["is_control"],
+        "seed": plan["seed"],
+        "directory": directory.name,
+        "run": run,
+        **result,
+    }
     with open(directory.parent / "sessions.jsonl", "a") as journal:
         print(json.dumps(session), file=journal)
     problem = verify_report.problem_of(session)
     if not problem:
         shutil.rmtree(directory)
-    print(f"verify: {'control: ' if plan['is_control'] else ''}{plan['name']}: "
-          f"{len(result['rounds'])} rounds: "
-          + (f"{problem}; see {directory}" if problem else "passed"), flush=True)
+    print(
+        f"verify: {'control: ' if plan['is_control'] else ''}{plan['name']}: "
+        f"{len(result['rounds'])} rounds: "
+        + (f"{problem}; see {directory}" if problem else "passed"),
+        flush=True,
+    )
 
 
 def run_sessions(arguments):
@@ -156,8 +213,12 @@ def run_sessions(arguments):
                 name = plan["name"]
                 is_enough = plan["is_control"] and started[name] >= SESSIONS_OF_A_CONTROL
                 if name not in running and not is_enough and (seconds > 15 or not started[name]):
-                    plan = {**plan, "seconds": max(seconds, 1), "checker": checker,
-                            "seed": secrets.randbelow(10**9)}
+                    plan = {
+                        **plan,
+                        "seconds": max(seconds, 1),
+                        "checker": checker,
+                        "seed": secrets.randbelow(10**9),
+                    }
                     running[name] = plan, *launcher.start(plan)
                     started[name] += 1
             if not running:
@@ -177,16 +238,29 @@ def run_sessions(arguments):
 
 
 def parse_arguments():
-    parser = argparse.ArgumentParser(prog="./dev verify", description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--minutes", type=float, default=4, metavar="N",
-                        help="how long to inject faults (4); with 0, only write the report")
-    parser.add_argument("--results", type=lambda text: pathlib.Path(text).resolve(), metavar="DIR",
-                        default=ROOT / "build/verify" / time.strftime("%Y%m%d-%H%M%S"),
-                        help="add to the results in this directory (a new one in build/verify)")
+    parser = argparse.ArgumentParser(
+        prog="./dev verify",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument(
+        "--minutes",
+        type=float,
+        default=4,
+        metavar="N",
+        help="how long to inject faults (4); with 0, only write the report",
+    )
+    parser.add_argument(
+        "--results",
+        type=lambda text: pathlib.Path(text).resolve(),
+        metavar="DIR",
+        default=ROOT / "build/verify" / time.strftime("%Y%m%d-%H%M%S"),
+        help="add to the results in this directory (a new one in build/verify)",
+    )
     parser.add_argument("--commit", help="the commit from which QUORATE_BINARY was built (HEAD)")
-    parser.add_argument("--publish", action="store_true",
-                        help="also write the report into docs/reports/verify.md")
+    parser.add_argument(
+        "--publish", action="store_true", help="also write the report into docs/reports/verify.md"
+    )
     return parser.parse_args()
 
 

@@ -4,6 +4,7 @@
 The client library never repeats a command. An operation that has certainly failed is left out of
 the history, and one with an unknown outcome has no end. checker/models.go has the rules.
 """
+
 import collections
 import contextlib
 import itertools
@@ -21,8 +22,12 @@ from redis.retry import Retry
 from network import inside
 
 # The timeout is longer than any fault, and than the 10 s for which a node waits for a leader.
-OPTIONS = {"protocol": 2, "socket_timeout": 30, "socket_connect_timeout": 2,
-           "retry": Retry(NoBackoff(), 0)}
+OPTIONS = {
+    "protocol": 2,
+    "socket_timeout": 30,
+    "socket_connect_timeout": 2,
+    "retry": Retry(NoBackoff(), 0),
+}
 # These errors promise that nothing was done.
 REFUSALS = ("CLUSTERDOWN", "BUSY", "TIMEOUT", "LEASELOST", "NOREPLICAS")
 # Seconds. An element that a failed node has popped returns within 10 s.
@@ -41,17 +46,23 @@ return replies"""
 
 def build_checker(directory):
     program = pathlib.Path(directory) / "checker"
-    subprocess.run(["go", "build", "-buildvcs=false", "-o", program, "."], check=True,
-                   cwd=pathlib.Path(__file__).parent / "checker")
+    subprocess.run(
+        ["go", "build", "-buildvcs=false", "-o", program, "."],
+        check=True,
+        cwd=pathlib.Path(__file__).parent / "checker",
+    )
     return program
 
 
 def judge(checker, histories, timeout="60s"):
     """Returns Porcupine's verdict for each history, by name."""
-    text = "\n".join(json.dumps({"model": name.split(":")[0], "operations": operations})
-                     for name, operations in histories.items())
-    done = subprocess.run([checker, "-timeout", timeout], input=text, stdout=subprocess.PIPE,
-                          text=True, check=True)
+    text = "\n".join(
+        json.dumps({"model": name.split(":")[0], "operations": operations})
+        for name, operations in histories.items()
+    )
+    done = subprocess.run(
+        [checker, "-timeout", timeout], input=text, stdout=subprocess.PIPE, text=True, check=True
+    )
     return dict(zip(histories, done.stdout.split(), strict=True))
 
 
@@ -68,7 +79,7 @@ def fields_of(reply):
 def large_value(name):
     """Returns bytes that cannot be compressed, and that can be computed again from their name."""
     offset = int(name) % LARGE_BYTES
-    return name.encode() + b":" + NOISE[offset:offset + LARGE_BYTES]
+    return name.encode() + b":" + NOISE[offset : offset + LARGE_BYTES]
 
 
 def name_of(value):
@@ -96,8 +107,11 @@ class Clients:
         self._draining, self._stopped = threading.Event(), threading.Event()
         self._is_drained = False
         self._errors = []
-        self._threads = [threading.Thread(target=self._run, args=(workload, node), daemon=True)
-                         for workload in workloads for node in self.nodes]
+        self._threads = [
+            threading.Thread(target=self._run, args=(workload, node), daemon=True)
+            for workload in workloads
+            for node in self.nodes
+        ]
 
     def __enter__(self):
         for thread in self._threads:
@@ -158,9 +172,15 @@ class Clients:
             reads = [each for each in answered if each["steps"][0]["kind"] == "read"]
             for read in reads[-1:]:
                 kept = {value for step in read["steps"] for value in step["values"]}
-                found += [each for each in answered if each["end"] < read["begin"] and any(
-                    step["kind"] == "append" and step["value"] not in kept
-                    for step in each["steps"])]
+                found += [
+                    each
+                    for each in answered
+                    if each["end"] < read["begin"]
+                    and any(
+                        step["kind"] == "append" and step["value"] not in kept
+                        for step in each["steps"]
+                    )
+                ]
         return found
 
     def _stop(self):
@@ -175,8 +195,11 @@ class Clients:
         for name, last_kind in (("pops", "receive"), ("queue", "acknowledge")):
             operations = list(self.histories.get(name, ()))
             done = {each["value"] for each in operations if each["kind"] == last_kind}
-            found += [each for each in operations
-                      if each["kind"] == "send" and each["end"] and each["value"] not in done]
+            found += [
+                each
+                for each in operations
+                if each["kind"] == "send" and each["end"] and each["value"] not in done
+            ]
         return found
 
     def _drop_unread_replacements(self):
@@ -184,10 +207,14 @@ class Clients:
         it doubles the work of the search."""
         for name, operations in self.histories.items():
             if name.startswith("lists:large"):
-                read = {value for each in operations
-                        for value in each["steps"][0].get("values", ())}
-                operations[:] = [each for each in operations
-                                 if each["end"] or each["steps"][0].get("value") in read]
+                read = {
+                    value for each in operations for value in each["steps"][0].get("values", ())
+                }
+                operations[:] = [
+                    each
+                    for each in operations
+                    if each["end"] or each["steps"][0].get("value") in read
+                ]
 
     @contextlib.contextmanager
     def _client(self, node):
@@ -227,7 +254,8 @@ class Clients:
     def _record_response(self, history, begin, **fields):
         """Records an operation that only counts if it has a response."""
         self.histories[history].append(
-            {**fields, "round": self.round, "begin": begin, "end": time.monotonic_ns()})
+            {**fields, "round": self.round, "begin": begin, "end": time.monotonic_ns()}
+        )
 
     def _lists(self, client):
         number, steps = self.round, []
@@ -251,8 +279,12 @@ class Clients:
     def _transact(self, client, history, steps, kind="multi"):
         with self._record(history, kind=kind, steps=steps):
             if kind == "lua":
-                replies = client.eval(SCRIPT, len(steps), *(step["key"] for step in steps),
-                                      *(step.get("value", "") for step in steps))
+                replies = client.eval(
+                    SCRIPT,
+                    len(steps),
+                    *(step["key"] for step in steps),
+                    *(step.get("value", "") for step in steps),
+                )
             else:
                 replies = self._multi(client, steps)
         for step, reply in zip(steps, replies):
@@ -292,8 +324,9 @@ class Clients:
                 client.execute_command("QUEUE.PRODUCE", "mails", operation["value"])
             return
         begin = time.monotonic_ns()
-        for reply in client.execute_command("QUEUE.CONSUME", "mails", "LEASE", MESSAGE_LEASE_MS,
-                                            "WAIT", 200):
+        for reply in client.execute_command(
+            "QUEUE.CONSUME", "mails", "LEASE", MESSAGE_LEASE_MS, "WAIT", 200
+        ):
             message = fields_of(reply)
             value = name_of(message[b"body"])
             self._record_response("queue", begin, kind="receive", value=value)
@@ -306,8 +339,9 @@ class Clients:
         lock, owner = f"lock-{random.randrange(LOCKS)}", f"owner-{next(self._names)}"
         begin = time.monotonic_ns()
         try:
-            token = client.execute_command("LOCK.ACQUIRE", lock, "EXCLUSIVE", owner,
-                                           "LEASE", LOCK_LEASE_MS, "WAIT", 200)
+            token = client.execute_command(
+                "LOCK.ACQUIRE", lock, "EXCLUSIVE", owner, "LEASE", LOCK_LEASE_MS, "WAIT", 200
+            )
         except redis.RedisError:
             self._abandoned.add(owner)
             raise
@@ -339,6 +373,7 @@ class Clients:
                 is_in_doubt = is_in_doubt or not is_refusal(error)
             if self._stopped.wait(0.15):
                 self.histories[f"lock:{lock}"].append(
-                    {"kind": "release", "value": owner, "begin": begin, "end": None})
+                    {"kind": "release", "value": owner, "begin": begin, "end": None}
+                )
                 return
         self._record_response(f"lock:{lock}", begin, kind=kind, value=owner)

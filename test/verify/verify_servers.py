@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The systems that ./dev verify tests, and their disks."""
+
 import contextlib
 import os
 import pathlib
@@ -14,8 +15,11 @@ from redis_servers import SETTINGS
 from verify_clients import OPTIONS, Clients
 
 # The smallest sizes that a node accepts, so that it often starts a segment and takes a snapshot.
-SMALL_FILES = {"storage.segment_bytes": "1MiB", "storage.snapshot_log_bytes": "1MiB",
-               "storage.snapshot_state_percent": 10}
+SMALL_FILES = {
+    "storage.segment_bytes": "1MiB",
+    "storage.snapshot_log_bytes": "1MiB",
+    "storage.snapshot_state_percent": 10,
+}
 
 
 class Defect(Exception):
@@ -83,10 +87,17 @@ class ValkeyProcess(Node):
 class Valkey:
     """A primary and two replicas, with a Sentinel on each machine. The Sentinels and the
     configuration files are harmed only by partitions."""
+
     workloads = ("lists",)
     outage_seconds = (0.1, 5.0)  # from shorter than a failover to longer than one
-    SAFE = ['save ""', "appendonly yes", "appendfsync always", "min-replicas-to-write 1",
-            "min-replicas-max-lag 1", "repl-diskless-sync-delay 0"]
+    SAFE = [
+        'save ""',
+        "appendonly yes",
+        "appendfsync always",
+        "min-replicas-to-write 1",
+        "min-replicas-max-lag 1",
+        "repl-diskless-sync-delay 0",
+    ]
 
     def __init__(self, directory, _settings, network, data):
         self.nodes = {n: ValkeyProcess(n, directory, network, data[n]) for n in (1, 2, 3)}
@@ -97,9 +108,13 @@ class Valkey:
             node.write_configuration(self.SAFE + [f"replicaof {first}"] * (number > 1))
         for sentinel in self.sentinels:
             sentinel.options = ["--sentinel"]
-            sentinel.write_configuration([f"sentinel monitor main {first} 2",
-                                          "sentinel down-after-milliseconds main 2000",
-                                          "sentinel failover-timeout main 10000"])
+            sentinel.write_configuration(
+                [
+                    f"sentinel monitor main {first} 2",
+                    "sentinel down-after-milliseconds main 2000",
+                    "sentinel failover-timeout main 10000",
+                ]
+            )
 
     def start(self):
         for process in [*self.nodes.values(), *self.sentinels]:
@@ -124,10 +139,14 @@ class Valkey:
             roles = {node: node.ask("INFO", "replication") for node in self.nodes.values()}
         except redis.RedisError as error:
             return str(error)
-        if any((view["flags"], view["port"], view["num-slaves"], view["num-other-sentinels"])
-               != ("master", primary.resp, 2, 2) for view in views):
+        if any(
+            (view["flags"], view["port"], view["num-slaves"], view["num-other-sentinels"])
+            != ("master", primary.resp, 2, 2)
+            for view in views
+        ):
             return "the Sentinels do not agree"
         if roles.pop(primary).get("min_slaves_good_slaves") != 2 or any(
-                role.get("master_link_status") != "up" for role in roles.values()):
+            role.get("master_link_status") != "up" for role in roles.values()
+        ):
             return "a replica does not follow the primary"
         return ""

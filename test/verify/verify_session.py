@@ -5,6 +5,7 @@ Porcupine judges what the clients saw.
 verify.py starts this program in new mount and process namespaces, if it may. However the program
 ends, the kernel then removes its processes, mounts, loop devices and network namespaces.
 """
+
 import collections
 import contextlib
 import ctypes
@@ -67,10 +68,12 @@ def has_file(node, suffix):
 def activities(node):
     """Returns what a node was doing when it stopped, according to its files and its log."""
     log = last_start(node)
-    found = {"writing a snapshot": has_file(node, ".new"),
-             "receiving a snapshot": has_file(node, ".part"),
-             "recovering its log": " start " in log and " open " not in log,
-             "catching up": " open " in log and " ready " not in log}
+    found = {
+        "writing a snapshot": has_file(node, ".new"),
+        "receiving a snapshot": has_file(node, ".part"),
+        "recovering its log": " start " in log and " open " not in log,
+        "catching up": " open " in log and " ready " not in log,
+    }
     return {name for name, is_true in found.items() if is_true}
 
 
@@ -196,11 +199,13 @@ class Session:
         def change(content, used):
             for bit in random.sample(range(used * 8), random.choice([1, 1, 8])):
                 content[bit // 8] ^= 1 << bit % 8
+
         self.damage(change)
 
     def truncate(self):
         def change(content, used):
-            del content[random.choice([0, random.randrange(used), random.randrange(used)]):]
+            del content[random.choice([0, random.randrange(used), random.randrange(used)]) :]
+
         self.damage(change)
 
     def damage(self, change):
@@ -227,8 +232,11 @@ class Session:
         self.wait_whole()
         # A note about the log is repeated by each start until the segment is freed, and a kill
         # alone may leave a torn write. Neither shows that this damage was found.
-        notes = [note for note in re.findall(r" recovery note=(.*)", last_start(node))
-                 if "snapshot" in note or (note not in known and "the log ends" not in note)]
+        notes = [
+            note
+            for note in re.findall(r" recovery note=(.*)", last_start(node))
+            if "snapshot" in note or (note not in known and "the log ends" not in note)
+        ]
         if is_refused:
             record["outcome"] = "refused"
         elif notes or (kind == "identity" and path.read_bytes() != content):
@@ -239,14 +247,24 @@ class Session:
     @staticmethod
     def choose_file(node):
         def files(*patterns):
-            return sorted(path for pattern in patterns for path in node.data.glob(pattern)
-                          if path.stat().st_size and path.suffix not in (".new", ".part"))
+            return sorted(
+                path
+                for pattern in patterns
+                for path in node.data.glob(pattern)
+                if path.stat().st_size and path.suffix not in (".new", ".part")
+            )
+
         segments = files("wal/segment-*")
-        choices = [("newest segment", segments[-1:], 7), ("older segment", segments[:-1], 5),
-                   ("snapshot", files("snapshots/*"), 5), ("identity", files("identity*"), 2),
-                   ("other", files("wal/spare-*", "clock", "version"), 1)]
+        choices = [
+            ("newest segment", segments[-1:], 7),
+            ("older segment", segments[:-1], 5),
+            ("snapshot", files("snapshots/*"), 5),
+            ("identity", files("identity*"), 2),
+            ("other", files("wal/spare-*", "clock", "version"), 1),
+        ]
         kind, paths, _ = random.choices(
-            choices, [weight if paths else 0 for _, paths, weight in choices])[0]
+            choices, [weight if paths else 0 for _, paths, weight in choices]
+        )[0]
         return random.choice(paths), kind
 
     # ---- power cuts
@@ -319,8 +337,10 @@ def summarize(session):
         counts[workload][verdicts[name]] += 1
         received = [each["value"] for each in operations if each["kind"] == "receive"]
         counts[workload]["duplicates"] += len(received) - len(set(received))
-    return {"workloads": counts,
-            "not_passed": {name: each for name, each in verdicts.items() if each != "passed"}}
+    return {
+        "workloads": counts,
+        "not_passed": {name: each for name, each in verdicts.items() if each != "passed"},
+    }
 
 
 def run_session(plan, directory, memory):
@@ -347,6 +367,7 @@ def run_session(plan, directory, memory):
 
 def probe(memory):
     """Returns the prerequisites of faults that this machine lacks, each with the reason."""
+
     def make_network():
         with Network(1):
             pass
@@ -355,10 +376,14 @@ def probe(memory):
         libc = ctypes.CDLL(None, use_errno=True)
         if libc.syscall(IO_URING_SETUP, 1, ctypes.create_string_buffer(256)) < 0:
             raise OSError(os.strerror(ctypes.get_errno()))
+
     attempts = {"uring": make_ring}
     if memory:
-        attempts.update(network=make_network, ext4=lambda: Disk(memory / "a", "ext4").shut_down(),
-                        xfs=lambda: Disk(memory / "b", "xfs").shut_down())
+        attempts.update(
+            network=make_network,
+            ext4=lambda: Disk(memory / "a", "ext4").shut_down(),
+            xfs=lambda: Disk(memory / "b", "xfs").shut_down(),
+        )
     missing = {}
     for name, attempt in attempts.items():
         try:

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """python3 tools/tidy [ROOT]: prints each finding as path:line: message [rule], fails if any."""
+
 import pathlib
 import sys
 

@@ -1,7 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs all rules on a source tree."""
-from tidy import (comments, conditions, cpp, formatting, imports, joined, layers, names, purity,
-                  references, services, sizes, system_calls, words)
+
+from tidy import (
+    comments,
+    conditions,
+    cpp,
+    formatting,
+    imports,
+    joined,
+    layers,
+    names,
+    purity,
+    references,
+    services,
+    sizes,
+    system_calls,
+    words,
+)
 from tidy.tree import all_files
 
 
@@ -36,8 +51,13 @@ def inspect(root):
 
 
 def _is_ours(file):
-    return (file.is_cpp or file.is_transcript or file.suffix in (".md", ".py", ".sh")
-            or file.name == "CMakeLists.txt" or file.path in ("dev", ".ci/run", "tools/pending"))
+    return (
+        file.is_cpp
+        or file.is_transcript
+        or file.suffix in (".md", ".py", ".sh")
+        or file.name == "CMakeLists.txt"
+        or file.path in ("dev", ".ci/run", "tools/pending")
+    )
 
 
 def _text_of(files, path):

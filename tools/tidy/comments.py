@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """A comment block must begin with its subject, not with a word such as "Of" or "Who"."""
+
 import re
 
 HEADLESS = re.compile(
     r"(?:Likewise|Of|Or|What|Whatever|Where|Whether|Which|Who|Whoever|Whom|Whose)\b"
-    r"|As\b(?![^.]*,)")  # but "As in Redis, the key is kept" is a sentence
+    r"|As\b(?![^.]*,)"
+)  # but "As in Redis, the key is kept" is a sentence
 COMMENT = re.compile(r"\s*//\s?(.*)")
 
 
@@ -17,6 +19,7 @@ def check_file(file):
         match = COMMENT.fullmatch(line)
         text = match.group(1) if match else None
         if text and not before and HEADLESS.match(text):
-            yield file.finding(number, "comments",
-                               f'"{" ".join(text.split()[:4])} ...": name the subject first')
+            yield file.finding(
+                number, "comments", f'"{" ".join(text.split()[:4])} ...": name the subject first'
+            )
         before = None if number == 1 else text  # the first line has the licence

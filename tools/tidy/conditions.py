@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Rejects the forms of `?:` that hide a branch in an expression."""
+
 import re
 
 from tidy import cpp
@@ -45,7 +46,7 @@ def _expressions(tokens):
             if token.text == "}" and not current and at > opening + 1:
                 outer.clear()
             else:
-                text = "".join(each.text for each in tokens[opening:at + 1])
+                text = "".join(each.text for each in tokens[opening : at + 1])
                 outer.append(cpp.Token(text, token.line))
         else:
             current.append(token)

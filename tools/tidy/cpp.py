@@ -3,6 +3,7 @@
 
 It recognises only the constructs that STYLE.md allows, and tends to ignore others.
 """
+
 import bisect
 import dataclasses
 import functools
@@ -24,8 +25,22 @@ TOKEN = re.compile(
 LINE_COMMENT = re.compile(r"""((?:'\\?"'|"(?:\\.|[^"\\])*"|[^"])*?)(?<!\S)// (.*)""")
 OPEN = {"(": ")", "[": "]", "{": "}"}
 CONTROL = {"if", "for", "while", "switch", "catch", "constexpr"}
-NOT_A_NAME = {"decltype", "noexcept", "alignas", "explicit", "requires", "sizeof", "__attribute__",
-              "static_assert", "return", "throw", "new", "co_return", "co_await", "void"}
+NOT_A_NAME = {
+    "decltype",
+    "noexcept",
+    "alignas",
+    "explicit",
+    "requires",
+    "sizeof",
+    "__attribute__",
+    "static_assert",
+    "return",
+    "throw",
+    "new",
+    "co_return",
+    "co_await",
+    "void",
+}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -73,10 +88,12 @@ def _follow_directive(directive, hidden):
 @functools.cache
 def without_comments(text):
     """Blanks out comments, strings and character literals, preserving lines and columns."""
+
     def blank(match):
         if match.lastgroup in ("comment", "raw", "mark", "string", "char"):
             return re.sub(r"[^\n]", " ", match.group())
         return match.group()
+
     return TOKEN.sub(blank, text)
 
 
@@ -150,20 +167,29 @@ class _Scanner:
     @staticmethod
     def _opens_space(head):
         words = _skip_template(head)
-        return any(word in words for word in ("namespace", "class", "struct", "union", "extern")) \
-            and "=" not in words and "enum" not in words
+        return (
+            any(word in words for word in ("namespace", "class", "struct", "union", "extern"))
+            and "=" not in words
+            and "enum" not in words
+        )
 
     def _is_member_initializer(self, parameters, at):
         """In `Foo(int a) : a_{a} {` the first brace follows a name, the body's follows ) or }."""
-        between = [token.text for token in self._tokens[self._match[parameters] + 1:at]]
+        between = [token.text for token in self._tokens[self._match[parameters] + 1 : at]]
         return ":" in between and between[-1] not in (")", "}")
 
     def _body(self, start, at, parameters):
         close = self._match[at]
         depth = self._scan_body(at + 1, close, 0, "function")
-        self._found.append(Function(
-            self._tokens[parameters - 1].text, self._tokens[start].line,
-            self._tokens[close].line, self._count(parameters), depth))
+        self._found.append(
+            Function(
+                self._tokens[parameters - 1].text,
+                self._tokens[start].line,
+                self._tokens[close].line,
+                self._count(parameters),
+                depth,
+            )
+        )
 
     def _declaration(self, start, end):
         head = [token.text for token in self._tokens[start:end]]
@@ -175,8 +201,9 @@ class _Scanner:
         parameters = self._parameter_list(start, end)
         if parameters is not None:
             line = self._tokens[start].line
-            self._found.append(Function(self._tokens[parameters - 1].text, line, line,
-                                        self._count(parameters), 0))
+            self._found.append(
+                Function(self._tokens[parameters - 1].text, line, line, self._count(parameters), 0)
+            )
 
     def _parameter_list(self, start, end):
         """Returns the position of the '(' that opens the declared function's parameters."""
@@ -215,7 +242,7 @@ class _Scanner:
     def _count(self, opening):
         """Counts the parameters: one more than the commas outside nested brackets."""
         close = self._match[opening]
-        inside = [token.text for token in self._tokens[opening + 1:close]]
+        inside = [token.text for token in self._tokens[opening + 1 : close]]
         if not inside or inside == ["void"]:
             return 0
         depth = commas = 0
@@ -282,8 +309,15 @@ class _Scanner:
 
     def _lambda(self, opening, at):
         close = self._match[at]
-        self._found.append(Function("lambda", self._tokens[opening].line,
-                                    self._tokens[close].line, self._count(opening), 0))
+        self._found.append(
+            Function(
+                "lambda",
+                self._tokens[opening].line,
+                self._tokens[close].line,
+                self._count(opening),
+                0,
+            )
+        )
 
 
 def _matching(tokens):
@@ -310,7 +344,7 @@ def _skip_template(words):
         for at, word in enumerate(words):
             depth += (word == "<") - (word == ">")
             if word == ">" and depth == 0:
-                words = words[at + 1:]
+                words = words[at + 1 :]
                 break
         else:
             return words

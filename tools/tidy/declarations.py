@@ -7,6 +7,7 @@ CMake writes that file (cmake/layers.cmake). It has one line for each layer: its
 for each option of quorate_layer(), separated by tabs. In a release, the compiler's commands must
 also have the optimization level that each layer declares.
 """
+
 import fnmatch
 import json
 import pathlib
@@ -53,15 +54,18 @@ def differences(declared, table, folders):
 def _compare_row(layer, options, table, declared):
     _, row = table.find(layer)
     kinds = [kind.lower() for kind in KINDS if options[kind] == ["TRUE"]]
-    cells = [(layer, "may include", options["DEPENDS"], _expand(row.may_include, layer, declared)),
-             (layer, "tests also", options["TEST_DEPENDS"],
-              _expand(row.tests_also, layer, declared)),
-             (layer, "libraries", options["LIBRARIES"], row.libraries),
-             (layer, "kind", kinds, row.kinds)]
+    cells = [
+        (layer, "may include", options["DEPENDS"], _expand(row.may_include, layer, declared)),
+        (layer, "tests also", options["TEST_DEPENDS"], _expand(row.tests_also, layer, declared)),
+        (layer, "libraries", options["LIBRARIES"], row.libraries),
+        (layer, "kind", kinds, row.kinds),
+    ]
     parts = [f"{layer}/{part}" for part in options["PARTS"]]
     for number, part in enumerate(parts):
-        cells += [(part, "may include", parts[:number], table.find(part)[1].may_include),
-                  (part, "kind", ["part"], table.find(part)[1].kinds)]
+        cells += [
+            (part, "may include", parts[:number], table.find(part)[1].may_include),
+            (part, "kind", ["part"], table.find(part)[1].kinds),
+        ]
     for folder, column, in_cmake, in_table in cells:
         for name in sorted(set(in_cmake) ^ set(in_table)):
             where = "CMake" if name in in_cmake else "the table"
@@ -71,8 +75,9 @@ def _compare_row(layer, options, table, declared):
 def _expand(names, layer, declared):
     parent = layer.rpartition("/")[0]
     names = [parent if name == ".." else name for name in names]
-    return ([name for name in names if "*" not in name]
-            + [other for other in declared if layers.pattern_of(other) in names])
+    return [name for name in names if "*" not in name] + [
+        other for other in declared if layers.pattern_of(other) in names
+    ]
 
 
 def wrong_levels(declared, commands, settings):
@@ -91,8 +96,10 @@ def wrong_levels(declared, commands, settings):
         elif options["WARM"] == ["TRUE"] and not has_profile:
             expected[target] = "-O1"
         expected[f"{target}_cases"] = "-Og"
-    found = {(re.search(r" -o \S*CMakeFiles/([^/]+)\.dir/", command)[1], level_of(command))
-             for command in commands}
+    found = {
+        (re.search(r" -o \S*CMakeFiles/([^/]+)\.dir/", command)[1], level_of(command))
+        for command in commands
+    }
     for target, level in sorted(found):
         if level != expected.get(target, level):
             yield f"{target} is compiled with {level} instead of {expected[target]}"
@@ -108,10 +115,14 @@ def main():
     declared = parse(path.read_text())
     table = layers.Table((ROOT / layers.TABLE_FILE).read_text())
     folders = {file.folder for file in tree.all_files(ROOT) if layers.is_layered(file)}
-    commands = [entry["command"]
-                for entry in json.loads(path.with_name("compile_commands.json").read_text())]
-    findings = [*differences(declared, table, folders),
-                *wrong_levels(declared, commands, path.with_name("CMakeCache.txt").read_text())]
+    commands = [
+        entry["command"]
+        for entry in json.loads(path.with_name("compile_commands.json").read_text())
+    ]
+    findings = [
+        *differences(declared, table, folders),
+        *wrong_levels(declared, commands, path.with_name("CMakeCache.txt").read_text()),
+    ]
     return "\n".join(f"{layers.TABLE_FILE}: {text}" for text in findings) or None
 
 

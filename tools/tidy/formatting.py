@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """C++ files must be formatted by clang-format. Its version is pinned, because versions differ."""
+
 import concurrent.futures
 import os
 import re
@@ -20,16 +21,23 @@ def check(files, root):
         yield Finding(STYLE, 1, "format", f"{PROGRAM} is not in PATH: run ./dev tidy")
         return
     paths = [file.path for file in files if file.is_cpp]
-    shares = [paths[at:at + FILES_PER_CALL] for at in range(0, len(paths), FILES_PER_CALL)]
+    shares = [paths[at : at + FILES_PER_CALL] for at in range(0, len(paths), FILES_PER_CALL)]
     with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
         for found in pool.map(lambda share: _differences(share, root), shares):
             yield from found
 
 
 def _differences(paths, root):
-    done = subprocess.run([PROGRAM, "--dry-run", "--ferror-limit=1", *paths], cwd=root, text=True,
-                          capture_output=True, check=False)
+    done = subprocess.run(
+        [PROGRAM, "--dry-run", "--ferror-limit=1", *paths],
+        cwd=root,
+        text=True,
+        capture_output=True,
+        check=False,
+    )
     if done.returncode != 0:
         return [Finding(STYLE, 1, "format", f"{PROGRAM} failed: {done.stderr.strip()}")]
-    return [Finding(path, int(line), "format", "the format differs: run ./dev format --all")
-            for path, line in re.findall(r"^(\S+):(\d+):\d+: warning: ", done.stderr, re.M)]
+    return [
+        Finding(path, int(line), "format", "the format differs: run ./dev format --all")
+        for path, line in re.findall(r"^(\S+):(\d+):\d+: warning: ", done.stderr, re.M)
+    ]

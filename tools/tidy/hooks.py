@@ -6,6 +6,7 @@ Usage: python3 -m tidy.hooks HEADER...
 The compiler compares Verb::hooks with the methods that it can probe for (verb/hooks.h). C++20
 cannot enumerate methods, so it misses a misspelled hook that is not listed either.
 """
+
 import pathlib
 import re
 import sys
@@ -26,14 +27,23 @@ def unknown_methods(text):
         known = {"fields", *re.findall(r"\.(\w+) = true\b", body)}
         for method in METHOD.finditer(body):
             if method[1] not in known and len(re.findall(rf"\b{method[1]}\(", body)) == 1:
-                yield (code.count("\n", 0, struct.start(2) + method.start()) + 1,
-                       f"{name}::{method[1]}() is not in Verb::hooks, and {name} does not call it")
+                yield (
+                    code.count("\n", 0, struct.start(2) + method.start()) + 1,
+                    f"{name}::{method[1]}() is not in Verb::hooks, and {name} does not call it",
+                )
 
 
 def main():
     texts = {path: pathlib.Path(path).read_text() for path in sys.argv[1:]}
-    return "\n".join(f"{path}:{line}: error: {message}" for path, text in texts.items()
-                     if "Verb kVerb" in text for line, message in unknown_methods(text)) or None
+    return (
+        "\n".join(
+            f"{path}:{line}: error: {message}"
+            for path, text in texts.items()
+            if "Verb kVerb" in text
+            for line, message in unknown_methods(text)
+        )
+        or None
+    )
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Rejects Python code that imports a test file."""
+
 import ast
 
 
@@ -11,8 +12,11 @@ def check(files):
             continue
         for node in ast.walk(ast.parse(file.text, file.path)):
             for module in tests.intersection(_imported_names(node)):
-                yield file.finding(node.lineno, "imports",
-                                   f"{module} is a test file: move the shared code into a module")
+                yield file.finding(
+                    node.lineno,
+                    "imports",
+                    f"{module} is a test file: move the shared code into a module",
+                )
 
 
 def _imported_names(node):

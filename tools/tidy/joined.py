@@ -4,6 +4,7 @@
 The compiler reports two definitions of one name. It does not report that a name in the unnamed
 namespace of one source overloads a function of the next source, or hides a name of a header there.
 """
+
 import collections
 import re
 
@@ -13,7 +14,8 @@ NAMESPACE = re.compile(r"namespace ([\w:]+) \{$")
 DECLARATION = re.compile(
     r"(?:class|struct|enum class|using) ([A-Z]\w*)(?: [:={f]|$)"
     r"|(?:inline |static )?const(?:expr)? [^(=]*?\b(k[A-Z]\w*)\b"
-    r"|(?:\[\[\w+\]\] )?(?!using |namespace )[a-zA-Z][^(=]*[ &*](?!operator)([a-z]\w*)\(")
+    r"|(?:\[\[\w+\]\] )?(?!using |namespace )[a-zA-Z][^(=]*[ &*](?!operator)([a-z]\w*)\("
+)
 Name = collections.namedtuple("Name", "space word line is_private")
 
 
@@ -54,15 +56,23 @@ def _check_unit(sources, shared):
         names = list(_names(file))
         own = {(name.space, name.word) for name in names}
         spaces = set(re.findall(r"^namespace ([\w:]+) \{$", file.text, re.M))
-        used = set(re.findall(r"(?<![\w.>:])(k?[A-Z]\w*|[a-z]\w*(?=[(<]))",
-                              cpp.without_comments(file.text)))
+        used = set(
+            re.findall(
+                r"(?<![\w.>:])(k?[A-Z]\w*|[a-z]\w*(?=[(<]))", cpp.without_comments(file.text)
+            )
+        )
         for (space, word), (other, number) in earlier.items():
-            hides = (space in spaces and word in used
-                     and any((space + "::").startswith(outer) for outer in shared[word]))
+            hides = (
+                space in spaces
+                and word in used
+                and any((space + "::").startswith(outer) for outer in shared[word])
+            )
             line = other.lines[number - 1]
             is_same_alias = line.startswith("using ") and line in file.lines
             if (hides or (space, word) in own) and not is_same_alias:
-                yield other.finding(number, "joined",
-                                    f"{word} means something else in {file.name}: rename it")
-        earlier.update({(name.space, name.word): (file, name.line)
-                        for name in names if name.is_private})
+                yield other.finding(
+                    number, "joined", f"{word} means something else in {file.name}: rename it"
+                )
+        earlier.update(
+            {(name.space, name.word): (file, name.line) for name in names if name.is_private}
+        )

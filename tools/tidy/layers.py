@@ -7,6 +7,7 @@ declarations.py compares the table with the CMake files.
 
 python3 -m tidy.layers FOLDER <TABLE_FILE prints the layer with which a folder is compiled.
 """
+
 import dataclasses
 import re
 import sys
@@ -62,7 +63,8 @@ class Table:
                 row = dataclasses.replace(row, may_include=folders[:number])
             if self.rows.setdefault(folder, row) is not row:
                 self.findings.append(
-                    Finding(TABLE_FILE, row.line, "layers", f"{folder} has a row already"))
+                    Finding(TABLE_FILE, row.line, "layers", f"{folder} has a row already")
+                )
 
     def find(self, folder):
         """Returns the layer of a folder and its row, or (None, None)."""
@@ -137,8 +139,9 @@ def _check_include(file, table, line, target):
         yield file.finding(line, "layers", f'"{target}": name the path from src/')
     elif not table.allows(file.folder, folder, file.is_test):
         where = "tests of " if file.is_test else ""
-        yield file.finding(line, "layers",
-                           f"{where}{file.folder} may not include {folder} (\"{target}\")")
+        yield file.finding(
+            line, "layers", f'{where}{file.folder} may not include {folder} ("{target}")'
+        )
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks file openings, names and links."""
+
 import functools
 import pathlib
 import re
@@ -9,8 +10,10 @@ from tidy import cpp
 LICENCE = "SPDX-License-Identifier: Apache-2.0"
 BANNED_SUFFIXES = ("Manager", "Helper", "Helpers", "Util", "Utils", "Impl", "Data")
 BANNED_STEMS = {"util", "utils", "helper", "helpers", "manager", "common", "misc", "impl"}
-TYPE = re.compile(r"\b(?:class|struct|union|enum\s+class|enum|concept|using)\s+(?:\[\[.*?\]\]\s*)?"
-                  r"(\w+)")
+TYPE = re.compile(
+    r"\b(?:class|struct|union|enum\s+class|enum|concept|using)\s+(?:\[\[.*?\]\]\s*)?"
+    r"(\w+)"
+)
 NAMESPACE = re.compile(r"namespace ([\w:]+) \{")
 UNNAMED = re.compile(r"^namespace \{\n.*?^\}  // namespace$", re.M | re.S)
 DEFINITION = re.compile(r"(?:class|struct) (\w+)(?: final)?(?: :(?!:).*| \{.*)$")
@@ -85,11 +88,15 @@ def check_mutants(files):
         for match in MUTANT.finditer(re.sub(r"(?m)^#.*", "", code)):
             made.add(match.group(1))
             if match.group(1) not in rows:
-                yield file.finding(code.count("\n", 0, match.start()) + 1, "mutants",
-                                   f"{match.group(1)} has no row in {MUTANT_TABLE}")
+                yield file.finding(
+                    code.count("\n", 0, match.start()) + 1,
+                    "mutants",
+                    f"{match.group(1)} has no row in {MUTANT_TABLE}",
+                )
     for name in sorted(rows.keys() - made):
-        yield table.finding(table.text.count("\n", 0, rows[name]) + 1, "mutants",
-                            f"{name} is nowhere in the code")
+        yield table.finding(
+            table.text.count("\n", 0, rows[name]) + 1, "mutants", f"{name} is nowhere in the code"
+        )
 
 
 def _check_opening(file):
@@ -126,8 +133,9 @@ def _check_types(file):
     for match in TEST_CASE.finditer(code):
         if not re.fullmatch(r"[a-z0-9_]+", match.group(2)):
             line = code.count("\n", 0, match.start()) + 1
-            yield file.finding(line, "names",
-                               f"{match.group(2)}: a test is a sentence in snake_case")
+            yield file.finding(
+                line, "names", f"{match.group(2)}: a test is a sentence in snake_case"
+            )
 
 
 def _check_links(file, root):
@@ -139,8 +147,9 @@ def _check_links(file, root):
             page = pathlib.Path(root) / file.path
             if path:
                 page = page.parent / path
-            if not page.exists() or (heading and page.suffix == ".md"
-                                     and heading not in _headings(page)):
+            if not page.exists() or (
+                heading and page.suffix == ".md" and heading not in _headings(page)
+            ):
                 yield file.finding(number, "links", f"{target} leads nowhere")
 
 

@@ -1,25 +1,47 @@
 # SPDX-License-Identifier: Apache-2.0
 """Pure folders must be deterministic: no clock, thread, I/O, randomness, global or hash order."""
+
 import re
 
 from tidy import cpp
 
 BANNED_HEADERS = {
-    "thread", "mutex", "shared_mutex", "atomic", "condition_variable", "future", "semaphore",
-    "latch", "barrier", "stop_token", "chrono", "ctime", "random", "iostream", "istream",
-    "ostream", "fstream", "filesystem",
+    "thread",
+    "mutex",
+    "shared_mutex",
+    "atomic",
+    "condition_variable",
+    "future",
+    "semaphore",
+    "latch",
+    "barrier",
+    "stop_token",
+    "chrono",
+    "ctime",
+    "random",
+    "iostream",
+    "istream",
+    "ostream",
+    "fstream",
+    "filesystem",
 }
 # KeyedHash reads its secret from the kernel. The simulator's runs are repeatable all the same,
 # which shows that nothing depends on the secret. XXH3 gives the same hash on every machine.
 # So does CRC32C, with or without the instruction that the kernel reports.
-ALLOWED_INCLUDES = {("src/base/hash.cc", "unistd.h"), ("src/redis/plain/strings.cc", "xxhash.h"),
-                    ("src/base/crc.cc", "arm_acle.h"), ("src/base/crc.cc", "sys/auxv.h")}
+ALLOWED_INCLUDES = {
+    ("src/base/hash.cc", "unistd.h"),
+    ("src/redis/plain/strings.cc", "xxhash.h"),
+    ("src/base/crc.cc", "arm_acle.h"),
+    ("src/base/crc.cc", "sys/auxv.h"),
+}
 SYSTEM_INCLUDE = re.compile(r"^[ \t]*#[ \t]*include[ \t]*<([^>]+)>", re.MULTILINE)
 BANNED_CODE = [
     (re.compile(r"\b(?:system|steady|high_resolution|utc|file)_clock\b"), "a clock"),
     (re.compile(r"\bthread_local\b"), "a global"),
-    (re.compile(r"\b(?:clock_gettime|gettimeofday|getenv|rand|srand|random_device)\s*\("),
-     "the world outside"),
+    (
+        re.compile(r"\b(?:clock_gettime|gettimeofday|getenv|rand|srand|random_device)\s*\("),
+        "the world outside",
+    ),
     (re.compile(r"\bstd::(?:time|rand|getenv)\b"), "the world outside"),
     (re.compile(r"\b(?:float|double)\b"), "floating point"),
     (re.compile(r"\b(?:map|set)<\s*(?:const\s+)?[\w:]+\s*\*"), "a pointer as a key"),
@@ -60,7 +82,7 @@ def _unordered_names(code):
     names, aliases = set(), set()
     for match in UNORDERED.finditer(code):
         end = _end_of_angles(code, match.end())
-        alias = re.search(r"\busing\s+(\w+)\s*=\s*(?:std::)?$", code[:match.start()])
+        alias = re.search(r"\busing\s+(\w+)\s*=\s*(?:std::)?$", code[: match.start()])
         if alias:
             aliases.add(alias.group(1))
         variable = re.match(r"\s*&?\s*(\w+)", code[end:])
@@ -85,8 +107,11 @@ def _check_iteration(file, code, names):
     name = "|".join(sorted(names))
     iteration = re.compile(
         rf"\bfor\s*\([^;{{}}]*?:\s*(?:[\w.\->]+(?:\.|->))?({name})\s*\)"
-        rf"|\b({name})\.c?begin\(", re.DOTALL)
+        rf"|\b({name})\.c?begin\(",
+        re.DOTALL,
+    )
     for match in iteration.finditer(code):
         line = code.count("\n", 0, match.start()) + 1
-        yield file.finding(line, "pure", "iterates the unordered container "
-                           f"{match.group(1) or match.group(2)}")
+        yield file.finding(
+            line, "pure", f"iterates the unordered container {match.group(1) or match.group(2)}"
+        )

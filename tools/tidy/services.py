@@ -3,13 +3,22 @@
 
 A file names a service if it includes its headers, or uses its number or its namespace.
 """
+
 import re
 
 # This header defines ServiceId, which numbers all services.
 NUMBERS = "src/state/machine.h"
 # These folders name no service at all.
-GENERIC = ("src/verb/", "src/node/", "src/listener/", "src/http/", "src/resp/protocol/",
-           "clients/http/", "programs/cli/", "programs/sim/world/")
+GENERIC = (
+    "src/verb/",
+    "src/node/",
+    "src/listener/",
+    "src/http/",
+    "src/resp/protocol/",
+    "clients/http/",
+    "programs/cli/",
+    "programs/sim/world/",
+)
 # The hand-written commands of the services are the exception within these folders.
 SERVICE_COMMANDS = "programs/cli/commands/"
 # A server file may name the service that it is named after. These files may name any service.
@@ -31,8 +40,10 @@ FOUNDATIONS = {
 
 def names(file, service):
     namespace = r"kv(?=::)" if service == "kv" else f"service::{service}"
-    pattern = (rf'#include "(service/)?{service}/|\b{namespace}\b|'
-               rf"\bServiceId::k{service.capitalize()}\b")
+    pattern = (
+        rf'#include "(service/)?{service}/|\b{namespace}\b|'
+        rf"\bServiceId::k{service.capitalize()}\b"
+    )
     return re.search(pattern, re.sub(r"//.*", "", file.text)) is not None
 
 
@@ -45,10 +56,12 @@ def may_name(path, service):
 
 def check(files):
     numbers = next((file.text for file in files if file.path == NUMBERS), "")
-    services = [name.lower() for name in re.findall(r"^  k(\w+) = [1-9]", numbers, re.M)
-                if name != "Meta"]
+    services = [
+        name.lower() for name in re.findall(r"^  k(\w+) = [1-9]", numbers, re.M) if name != "Meta"
+    ]
     for file in files:
         for service in services if file.is_cpp and not file.is_test else ():
             if not may_name(file.path, service) and names(file, service):
-                yield file.finding(1, "services",
-                                   f"names {service}: ask the list of services instead")
+                yield file.finding(
+                    1, "services", f"names {service}: ask the list of services instead"
+                )

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks the size limits of STYLE.md."""
+
 import ast
 
 from tidy import cpp
@@ -11,8 +12,12 @@ TEST_LINES_MAX = 1500
 TRANSCRIPT_LINES_MAX = 200
 PARAMETERS_MAX = 5
 NESTING_MAX = 4
-PAGE_LINES_MAX = {"ARCHITECTURE.md": 220, "STYLE.md": 250, "CONTRIBUTING.md": 150,
-                  "CMakeLists.txt": 100}
+PAGE_LINES_MAX = {
+    "ARCHITECTURE.md": 220,
+    "STYLE.md": 250,
+    "CONTRIBUTING.md": 150,
+    "CMakeLists.txt": 100,
+}
 NESTING_NODES = (ast.If, ast.For, ast.While, ast.With, ast.Try)
 
 
@@ -46,12 +51,14 @@ def _check_functions(file, functions):
     for function in functions:
         lines = function.last_line - function.first_line + 1
         for value, stop, what in (
-                (lines, FUNCTION_LINES_MAX, "lines"),
-                (function.parameters, PARAMETERS_MAX, "parameters"),
-                (function.depth, NESTING_MAX, "levels of nesting")):
+            (lines, FUNCTION_LINES_MAX, "lines"),
+            (function.parameters, PARAMETERS_MAX, "parameters"),
+            (function.depth, NESTING_MAX, "levels of nesting"),
+        ):
             if value > stop:
-                yield file.finding(function.first_line, "size",
-                                   f"{function.name} has {value} {what} > {stop}")
+                yield file.finding(
+                    function.first_line, "size", f"{function.name} has {value} {what} > {stop}"
+                )
 
 
 def _python_functions(text):

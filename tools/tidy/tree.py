@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Lists the files of the source tree, with the path, kind and text of each."""
+
 import dataclasses
 import functools
 import os
@@ -52,8 +53,13 @@ class File:
     @property
     def is_test(self):
         """Only test files may include the folders in the table's column "tests also"."""
-        return self.is_cpp and self.stem.endswith("_test") or (
-            self.suffix == ".py" and (self.stem.endswith("_test") or self.stem.startswith("test_"))
+        return (
+            self.is_cpp
+            and self.stem.endswith("_test")
+            or (
+                self.suffix == ".py"
+                and (self.stem.endswith("_test") or self.stem.startswith("test_"))
+            )
         )
 
     @property
@@ -79,7 +85,7 @@ class File:
 def layer_of(directory):
     """The name that the layer table and an #include use for a directory of the tree."""
     if directory.startswith("src/"):
-        return directory[len("src/"):]
+        return directory[len("src/") :]
     return directory
 
 
@@ -87,8 +93,9 @@ def all_files(root):
     """Returns all files sorted by path, except built, generated and downloaded ones."""
     found = []
     for directory, folders, names in os.walk(root):
-        folders[:] = [f for f in folders
-                      if f not in SKIPPED_FOLDERS and not f.startswith(SKIPPED_PREFIXES)]
+        folders[:] = [
+            f for f in folders if f not in SKIPPED_FOLDERS and not f.startswith(SKIPPED_PREFIXES)
+        ]
         relative = pathlib.Path(directory).relative_to(root).as_posix()
         prefix = "" if relative == "." else relative + "/"
         found.extend(prefix + name for name in names)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Identifiers must use standard technical terms, and `?:` must not replace an `if` statement."""
+
 import functools
 import re
 
@@ -69,23 +70,34 @@ def _check_retired_words(file, code, pattern):
             if exempt and exempt.match(file.path):
                 continue
             at = re.search(rf"\b{name}\b", code).start()
-            yield file.finding(code.count("\n", 0, at) + 1, "words",
-                               f'{name}: instead of "{word}", say {INSTEAD[word]}')
+            yield file.finding(
+                code.count("\n", 0, at) + 1,
+                "words",
+                f'{name}: instead of "{word}", say {INSTEAD[word]}',
+            )
 
 
 def _check_test_subjects(file, code):
     for match in TEST_NAME.finditer(code):
         if WITHOUT_SUBJECT.match(match.group(1)):
-            yield file.finding(code.count("\n", 0, match.start()) + 1, "words",
-                               f"{match.group(1)}: begin with the subject of the test")
+            yield file.finding(
+                code.count("\n", 0, match.start()) + 1,
+                "words",
+                f"{match.group(1)}: begin with the subject of the test",
+            )
 
 
 def _check_constructs(file, code):
-    for pattern, advice in ((WITHOUT_OBJECT, "say what the function does, and to what"),
-                            (CONDITIONAL_STATEMENT, "use if, not ?:, for a statement")):
+    for pattern, advice in (
+        (WITHOUT_OBJECT, "say what the function does, and to what"),
+        (CONDITIONAL_STATEMENT, "use if, not ?:, for a statement"),
+    ):
         for match in pattern.finditer(code):
-            yield file.finding(code.count("\n", 0, match.start()) + 1, "words",
-                               f"{' '.join(match.group().split())}: {advice}")
+            yield file.finding(
+                code.count("\n", 0, match.start()) + 1,
+                "words",
+                f"{' '.join(match.group().split())}: {advice}",
+            )
 
 
 @functools.cache

@@ -5,14 +5,20 @@ Each block becomes the body of a function that is given what the text around it 
 `database` to hold locks in, a `client` of a cluster. Nothing is linked or run. A block that
 is marked as a .cc file is a whole program, which its page builds and runs (page_checker.py).
 """
+
 import pathlib
 import re
 import subprocess
 import sys
 
 BLOCK = re.compile(r"(?<!\.cc -->\n)^```cpp\n(.*?)^```$", re.M | re.S)
-ALWAYS = ["<iostream>", "<quorate/client.h>", "<quorate/database.h>", "<quorate/locks.h>",
-          "<quorate/queue.h>"]
+ALWAYS = [
+    "<iostream>",
+    "<quorate/client.h>",
+    "<quorate/database.h>",
+    "<quorate/locks.h>",
+    "<quorate/queue.h>",
+]
 WITHIN = 200
 
 
@@ -29,9 +35,16 @@ def program(found):
     lines = [f"#include {name}" for name in ALWAYS]
     for number, (page, line, text) in enumerate(found):
         body = re.sub(r"^#include .*$", "", text, flags=re.M)
-        lines += [f"int block_{number}([[maybe_unused]] quorate::Database& database,",
-                  "    [[maybe_unused]] quorate::Client& client) {", "{",
-                  f'#line {line} "{page}"', body.rstrip("\n"), "}", "return 0;", "}"]
+        lines += [
+            f"int block_{number}([[maybe_unused]] quorate::Database& database,",
+            "    [[maybe_unused]] quorate::Client& client) {",
+            "{",
+            f'#line {line} "{page}"',
+            body.rstrip("\n"),
+            "}",
+            "return 0;",
+            "}",
+        ]
     return "\n".join(lines) + "\n"
 
 
@@ -44,10 +57,19 @@ def main(compiler, tree, work):
     source = pathlib.Path(work)
     source.parent.mkdir(parents=True, exist_ok=True)
     source.write_text(program(found))
-    done = subprocess.run([compiler, "-std=c++20", "-fsyntax-only", "-Werror=unused-result",
-                           f"-I{tree}/clients/include", f"-I{tree}/src", str(source)],
-                          timeout=WITHIN,
-                          check=False)
+    done = subprocess.run(
+        [
+            compiler,
+            "-std=c++20",
+            "-fsyntax-only",
+            "-Werror=unused-result",
+            f"-I{tree}/clients/include",
+            f"-I{tree}/src",
+            str(source),
+        ],
+        timeout=WITHIN,
+        check=False,
+    )
     print(f"{len(found)} blocks")
     sys.exit(done.returncode)
 

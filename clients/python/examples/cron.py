@@ -5,6 +5,7 @@ leader dies, another machine takes over when the lease expires.
     pip install quorate-client
     QUORATE_NODES=127.0.0.1:8001,127.0.0.1:8002 python cron.py 10
 """
+
 import sys
 import time
 

@@ -8,10 +8,12 @@ can serve the same users.
     curl -c cookies -d '{"user":"ada"}' -H 'Content-Type: application/json' localhost:8000/login
     curl -b cookies localhost:8000/me
 """
+
 import json
 import secrets
 from contextlib import asynccontextmanager
-from typing import Annotated, Any, AsyncIterator, Dict
+from typing import Annotated, Any
+from collections.abc import AsyncIterator
 
 from fastapi import Cookie, Depends, FastAPI, HTTPException, Request, Response
 from pydantic import BaseModel
@@ -35,20 +37,21 @@ async def limited(request: Request) -> None:
     address = request.client.host if request.client else "unknown"
     rated = await db.rate_limit(f"requests:{address}", burst=10, tokens=5, period=1)
     if not rated.allowed:
-        raise HTTPException(429, "too many requests",
-                            {"Retry-After": str(int(rated.retry_after) + 1)})
+        raise HTTPException(
+            429, "too many requests", {"Retry-After": str(int(rated.retry_after) + 1)}
+        )
 
 
-async def session_of(session: Annotated[str, Cookie()] = "") -> Dict[str, Any]:
+async def session_of(session: Annotated[str, Cookie()] = "") -> dict[str, Any]:
     item = await db.get(f"session:{session}")
     if item is None:
         raise HTTPException(401, "please log in")
     await db.expire(item.key, SESSION_SECONDS)  # each request extends the session
-    found: Dict[str, Any] = json.loads(item.value)
+    found: dict[str, Any] = json.loads(item.value)
     return found
 
 
-Session = Annotated[Dict[str, Any], Depends(session_of)]
+Session = Annotated[dict[str, Any], Depends(session_of)]
 app = FastAPI(lifespan=lifespan, dependencies=[Depends(limited)])
 
 
@@ -57,7 +60,7 @@ class Login(BaseModel):
 
 
 @app.post("/login")
-async def login(given: Login, response: Response) -> Dict[str, str]:
+async def login(given: Login, response: Response) -> dict[str, str]:
     session = secrets.token_urlsafe(32)
     await db.put(f"session:{session}", json.dumps({"user": given.user}), ttl=SESSION_SECONDS)
     response.set_cookie("session", session, max_age=SESSION_SECONDS, httponly=True, samesite="lax")
@@ -65,7 +68,7 @@ async def login(given: Login, response: Response) -> Dict[str, str]:
 
 
 @app.get("/me")
-async def me(session: Session) -> Dict[str, Any]:
+async def me(session: Session) -> dict[str, Any]:
     return session
 
 

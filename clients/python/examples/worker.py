@@ -7,16 +7,16 @@ gets its message when the lease is over. SIGTERM or Ctrl-C lets it finish the cu
 
     quorate queue produce mails ada@example.org
 """
+
 import signal
 from types import FrameType
-from typing import Optional
 
 import quorate
 
 stopping = False
 
 
-def stop(_number: int, _frame: Optional[FrameType]) -> None:
+def stop(_number: int, _frame: FrameType | None) -> None:
     global stopping
     stopping = True
 

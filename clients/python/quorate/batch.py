@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Concurrent calls that share one request. This module does no I/O, so both clients share it."""
-from __future__ import annotations
 
-from typing import Any, Callable, Generic, List, Optional, Sequence, TypeVar
+from typing import Any, Generic, TypeVar
+from collections.abc import Callable, Sequence
 
 from .calls import Call
 
@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 # Builds one call from the items of several. Its result has an element for each of these calls. None
 # means that the call has had no effect, and must be sent by itself to get its own result or error.
-Merge = Callable[[List[Sequence[Any]]], Call[List[Optional[T]]]]
+Merge = Callable[[list[Sequence[Any]]], Call[list[T | None]]]
 
 # A larger batch would save little. Its response must also be short enough for the cluster to keep
 # it for retries.
@@ -36,12 +36,17 @@ class Batch(Generic[T]):
         self._items, self._bytes = count, size
         return True
 
-    def close(self, merge: Merge[T]) -> Call[List[Optional[T]]]:
+    def close(self, merge: Merge[T]) -> Call[list[T | None]]:
         """Returns the call for all parts."""
         self.is_open, first = False, self._first
         if len(self.parts) == 1:
-            return Call(first.method, first.path, first.body, first.headers,
-                        parse=lambda answer: [first.parse(answer)])
+            return Call(
+                first.method,
+                first.path,
+                first.body,
+                first.headers,
+                parse=lambda answer: [first.parse(answer)],
+            )
         call = merge(self.parts)
         call.may_split = True
         return call

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Group commit for the calls of threads. The asyncio version is aio/batcher.py."""
-from __future__ import annotations
 
 import os
 import threading
 from concurrent import futures
-from typing import Any, Generic, List, Optional, Sequence, TypeVar
+from typing import Any, Generic, TypeVar
+from collections.abc import Sequence
 
 from .batch import Batch, Merge
 from .calls import BatchRefused, Call
@@ -25,7 +25,7 @@ class _SharedBatch(Batch[T]):
 
     def __init__(self, call: Call[T], items: Sequence[Any]) -> None:
         super().__init__(call, items)
-        self.results: futures.Future[List[Optional[T]]] = futures.Future()
+        self.results: futures.Future[list[T | None]] = futures.Future()
         self.returned = 0
         self.all_returned = threading.Event()
 
@@ -40,7 +40,7 @@ class Batcher(Generic[T]):
 
     def _reset(self) -> None:
         self._lock = threading.Lock()
-        self._newest: Optional[_SharedBatch[T]] = None
+        self._newest: _SharedBatch[T] | None = None
         self._process = os.getpid()
 
     def ask(self, call: Call[T], items: Sequence[Any]) -> T:
@@ -61,8 +61,11 @@ class Batcher(Generic[T]):
                 own.results.set_result(self._send(own))
         except BaseException as error:
             if not own.results.done():
-                own.results.set_exception(error if isinstance(error, Error) else UnknownOutcome(
-                    "the thread that was sending the batch was interrupted"))
+                own.results.set_exception(
+                    error
+                    if isinstance(error, Error)
+                    else UnknownOutcome("the thread that was sending the batch was interrupted")
+                )
             own.all_returned.set()
             raise
         result = batch.results.result()[position]
@@ -72,7 +75,7 @@ class Batcher(Generic[T]):
                 batch.all_returned.set()
         return self._transport.ask(call) if result is None else result
 
-    def _send(self, batch: Batch[T]) -> List[Optional[T]]:
+    def _send(self, batch: Batch[T]) -> list[T | None]:
         with self._lock:
             call = batch.close(self._merge)
         try:

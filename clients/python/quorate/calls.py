@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 """Calls and their retry policy. This module does no I/O, so both clients share it."""
-from __future__ import annotations
 
 import base64
 import json
@@ -9,11 +8,10 @@ import random
 import ssl
 import threading
 import time
-from dataclasses import dataclass
-from typing import (Any, Callable, Dict, Generic, Iterator, List, Optional, Tuple, TypedDict,
-                    TypeVar, Union)
+from typing import Any, Generic, TypedDict, TypeVar
+from collections.abc import Callable, Iterator
 
-from .errors import Error, NotFound, TooLarge, Unavailable, UnknownOutcome, error_of
+from .errors import Error, TooLarge, Unavailable, UnknownOutcome, error_of
 from .http import Answer, Reader, request
 from .nodes import Node, Nodes, Route, parse_nodes
 from .types import seconds
@@ -42,39 +40,61 @@ PROBES_MAX = 3
 class Connecting(TypedDict, total=False):
     """How a client connects. Times are in seconds. The defaults of `token`, `user`, `password` and
     `authority` are QUORATE_TOKEN, QUORATE_USER, QUORATE_PASSWORD and QUORATE_TLS_AUTHORITY."""
-    timeout: float                 # for a call, including all retries (10)
-    try_timeout: float             # for one attempt (5)
+
+    timeout: float  # for a call, including all retries (10)
+    try_timeout: float  # for one attempt (5)
     token: str
     user: str
     password: str
-    authority: str                 # file with the CA certificates for the nodes
-    certificate: str               # file with the client certificate; `key` is its key file
+    authority: str  # file with the CA certificates for the nodes
+    certificate: str  # file with the client certificate; `key` is its key file
     key: str
-    tls: bool                      # use TLS even without the files above, with the system's CAs
+    tls: bool  # use TLS even without the files above, with the system's CAs
 
 
 class Call(Generic[T]):
     """A request, and how its response is read."""
-    __slots__ = ("method", "path", "body", "headers", "parse", "once", "reads", "may_miss", "stop",
-                 "age", "may_split")
 
-    def __init__(self, method: str, path: str, body: Optional[bytes] = None,
-                 headers: Optional[Dict[str, str]] = None, *,
-                 parse: Callable[[Answer], T]) -> None:
+    __slots__ = (
+        "method",
+        "path",
+        "body",
+        "headers",
+        "parse",
+        "once",
+        "reads",
+        "may_miss",
+        "stop",
+        "age",
+        "may_split",
+    )
+
+    def __init__(
+        self,
+        method: str,
+        path: str,
+        body: bytes | None = None,
+        headers: dict[str, str] | None = None,
+        *,
+        parse: Callable[[Answer], T],
+    ) -> None:
         if body is not None and len(body) > BODY_BYTES_MAX:
-            raise TooLarge(f"the request has {len(body)} bytes, and must have at most "
-                           f"{BODY_BYTES_MAX}")
+            raise TooLarge(
+                f"the request has {len(body)} bytes, and must have at most {BODY_BYTES_MAX}"
+            )
         if len(path) > PATH_BYTES_MAX:
-            raise TooLarge(f"the URL of the request, with its key and condition, has {len(path)} "
-                           f"bytes, and must have at most {PATH_BYTES_MAX}")
+            raise TooLarge(
+                f"the URL of the request, with its key and condition, has {len(path)} "
+                f"bytes, and must have at most {PATH_BYTES_MAX}"
+            )
         self.method, self.path, self.body, self.parse = method, path, body, parse
         self.headers = {} if headers is None else headers
-        self.once = False          # never retried by the transport; it may block for long
+        self.once = False  # never retried by the transport; it may block for long
         self.reads = method == "GET"
-        self.may_miss = False      # "no such key" is a normal response, not an error
-        self.stop: Optional[threading.Event] = None  # see Transport.interrupt()
-        self.age = 0.0             # seconds since an earlier call with the same key was sent
-        self.may_split = False     # a batch that no attempt has executed; see BatchRefused
+        self.may_miss = False  # "no such key" is a normal response, not an error
+        self.stop: threading.Event | None = None  # see Transport.interrupt()
+        self.age = 0.0  # seconds since an earlier call with the same key was sent
+        self.may_split = False  # a batch that no attempt has executed; see BatchRefused
 
 
 class BatchRefused(Exception):
@@ -101,11 +121,12 @@ class Settings:
         requires_tls = bool(options.get("tls") or authority or certificate)
         if "authority" not in options:
             authority = os.environ.get("QUORATE_TLS_AUTHORITY") or None
-        self.nodes, secure = parse_nodes(nodes, requires_tls,
-                                         bool(authority) and options.get("tls", True))
+        self.nodes, secure = parse_nodes(
+            nodes, requires_tls, bool(authority) and options.get("tls", True)
+        )
         self.timeout = seconds(options.get("timeout", 10.0))
         self.try_timeout = seconds(options.get("try_timeout", 5.0))
-        self.tls: Optional[ssl.SSLContext] = None
+        self.tls: ssl.SSLContext | None = None
         if secure:
             self.tls = ssl.create_default_context(cafile=authority)
             if certificate:
@@ -113,8 +134,9 @@ class Settings:
         self._fixed = _authorization(options)
 
     def request(self, call: Call[Any], node: Node) -> bytes:
-        return request(call.method, call.path, call.headers, f"Host: {node}\r\n{self._fixed}",
-                       call.body)
+        return request(
+            call.method, call.path, call.headers, f"Host: {node}\r\n{self._fixed}", call.body
+        )
 
 
 def _token_of_environment() -> str:
@@ -149,18 +171,29 @@ class Retry:
 
     The transport makes the attempts. After each failure, failed() returns the backoff before the
     next attempt, or raises the final error."""
-    __slots__ = ("_call", "_route", "_begun", "_deadline", "_try_timeout", "_pause", "_maybe_done",
-                 "_told", "_least")
 
-    def __init__(self, call: Call[Any], settings: Settings, route: Route,
-                 timeout: Optional[float]) -> None:
+    __slots__ = (
+        "_call",
+        "_route",
+        "_begun",
+        "_deadline",
+        "_try_timeout",
+        "_pause",
+        "_maybe_done",
+        "_told",
+        "_least",
+    )
+
+    def __init__(
+        self, call: Call[Any], settings: Settings, route: Route, timeout: float | None
+    ) -> None:
         self._call, self._route, self._try_timeout = call, route, settings.try_timeout
         self._begun = time.monotonic()
         timeout = settings.timeout if timeout is None else timeout
         self._deadline, self._least = self._begun + timeout, min(_ATTEMPT_MIN, timeout / 4)
         self._pause = _PAUSE_FIRST
-        self._maybe_done = False   # an earlier attempt may have taken effect
-        self._told: Optional[Error] = None
+        self._maybe_done = False  # an earlier attempt may have taken effect
+        self._told: Error | None = None
         if call.age:
             call.headers["Idempotency-Age"] = str(int(call.age * 1000))
 
@@ -175,9 +208,12 @@ class Retry:
             self._call.headers["Quorate-Timeout"] = f"{max(1, int(at_node * 1000))}ms"
         return timeout
 
-    def failed(self, node: Node, outcome: Union[Answer, Lost]) -> float:
-        last = (self._after_loss(node, outcome) if isinstance(outcome, Lost)
-                else self._after_refusal(node, outcome))
+    def failed(self, node: Node, outcome: Answer | Lost) -> float:
+        last = (
+            self._after_loss(node, outcome)
+            if isinstance(outcome, Lost)
+            else self._after_refusal(node, outcome)
+        )
         self._route.leave(node)
         spare = self._deadline - self._least - time.monotonic()
         if spare <= 0:
@@ -193,8 +229,9 @@ class Retry:
 
     def _after_loss(self, node: Node, lost: Lost) -> Error:
         # An earlier error from a node is more informative than a lost connection.
-        last = self._told or Unavailable(f"{node}: {lost}",
-                                         reason=None if lost.sent else "cannot_connect")
+        last = self._told or Unavailable(
+            f"{node}: {lost}", reason=None if lost.sent else "cannot_connect"
+        )
         self._maybe_done = self._maybe_done or (lost.sent and not self._call.reads)
         if self._call.once:
             self._route.leave(node)
@@ -204,8 +241,11 @@ class Retry:
     def _after_refusal(self, node: Node, answer: Answer) -> Error:
         last, retry = refusal(answer)
         self._maybe_done = self._maybe_done or retry == "with_key"
-        if self._call.may_split and not self._maybe_done and not isinstance(
-                last, (Unavailable, UnknownOutcome)):
+        if (
+            self._call.may_split
+            and not self._maybe_done
+            and not isinstance(last, (Unavailable, UnknownOutcome))
+        ):
             raise BatchRefused from last
         if self._call.once and type(last) in (Unavailable, UnknownOutcome):
             self._route.leave(node)
@@ -232,18 +272,18 @@ def is_good(call: Call[Any], answer: Answer) -> bool:
     return answer.status == 404 and call.may_miss and refusal(answer)[0].reason == "no_such_key"
 
 
-def refusal(answer: Answer) -> Tuple[Error, str]:
+def refusal(answer: Answer) -> tuple[Error, str]:
     """Returns the error of a response, and the server's advice on retrying it."""
     return _error_in(answer.body, answer.status)
 
 
-def _error_in(body: bytes, status: int) -> Tuple[Error, str]:
+def _error_in(body: bytes, status: int) -> tuple[Error, str]:
     try:
         error = json.loads(body)["error"]
         made = error_of(error["code"], error["message"], error.get("details"))
         made.reason = error.get("reason")
         return made, error.get("retry", "no")
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         text = body[:200].decode(errors="replace")
         return error_of("internal", f"status {status}: {text}"), "with_key"
 
@@ -263,7 +303,7 @@ class Lines:
                 raise _error_in(line, 200)[0]
             yield event
 
-    def _split(self, data: bytes) -> List[bytes]:
+    def _split(self, data: bytes) -> list[bytes]:
         self.complete = self._reader.feed(data)
         answer = self._reader.answer
         if answer is None:
@@ -285,7 +325,7 @@ class Watchdog:
 
     def __init__(self, timeout: float) -> None:
         self._timeout = timeout
-        self._failing_since: Optional[float] = None
+        self._failing_since: float | None = None
 
     def reset(self) -> None:
         self._failing_since = None

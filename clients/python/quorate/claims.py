@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Claims: requests for locks, which may have to be retried while they wait."""
-from __future__ import annotations
 
 import json
 import time
-from typing import Any, Callable, Dict, Mapping
+from typing import Any
+from collections.abc import Callable, Mapping
 
 from .calls import Call
 from .keys import json_of, once_only
@@ -18,7 +18,7 @@ def now() -> float:
     return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
-Holds = Dict[bytes, Dict[str, Any]]  # by lock name, in the format of the owner's route
+Holds = dict[bytes, dict[str, Any]]  # by lock name, in the format of the owner's route
 
 
 class Claim:
@@ -26,8 +26,14 @@ class Claim:
     token if the owner's holds show that it was granted, and otherwise 0. `is_upgrade` marks an
     upgrade, which is idempotent by itself."""
 
-    def __init__(self, path: str, body: Mapping[str, Any], wait: float,
-                 token_in: Callable[[Holds], int], is_upgrade: bool = False) -> None:
+    def __init__(
+        self,
+        path: str,
+        body: Mapping[str, Any],
+        wait: float,
+        token_in: Callable[[Holds], int],
+        is_upgrade: bool = False,
+    ) -> None:
         self._path, self._body, self.token_in = path, body, token_in
         self._is_upgrade = is_upgrade
         self.begin(wait)
@@ -39,8 +45,9 @@ class Claim:
 
     def call(self, **more: Any) -> Call[Any]:
         body = {**self._body, "wait": duration(self.wait), **self._continued, **more}
-        call = Call("POST", self._path, json.dumps(body).encode(), dict(self._headers),
-                    parse=json_of)
+        call = Call(
+            "POST", self._path, json.dumps(body).encode(), dict(self._headers), parse=json_of
+        )
         call.once = not more
         if self._sent:
             call.age = now() - self._sent

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """The pending releases of a session: locks that it could not release because no node responded."""
-from __future__ import annotations
 
 import threading
 from collections import deque
-from typing import Any, Callable, Deque
+from typing import Any
+from collections.abc import Callable
 
 from .errors import Error, ResourceExhausted, Unavailable, UnknownOutcome
 from .transport import Transport
@@ -19,7 +19,7 @@ class Debts:
     longer raises a transient error, so it must reuse its idempotency keys."""
 
     def __init__(self) -> None:
-        self._owed: Deque[Debt] = deque()
+        self._owed: deque[Debt] = deque()
         self._paying = threading.Lock()
 
     def add(self, debt: Debt) -> None:

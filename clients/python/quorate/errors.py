@@ -1,17 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """One exception class for each error code of the server."""
-from __future__ import annotations
 
-from typing import Any, Dict, Optional, Type
+from typing import Any
 
 
 class Error(Exception):
     """The cluster rejected a call, or could not be reached. Some errors have a more specific
     `reason`, such as "keyspace_dropped"; every node lists the reasons at /docs."""
+
     code = "internal"
 
-    def __init__(self, message: str, details: Optional[Dict[str, Any]] = None, *,
-                 reason: Optional[str] = None) -> None:
+    def __init__(
+        self, message: str, details: dict[str, Any] | None = None, *, reason: str | None = None
+    ) -> None:
         super().__init__(message)
         self.reason = reason
         self.details = details or {}
@@ -39,16 +40,19 @@ class TooLarge(Error):
 
 class ResourceExhausted(Error):
     """A queue is full, or the cluster is overloaded. A later retry may succeed."""
+
     code = "resource_exhausted"
 
 
 class QuotaExceeded(Error):
     """A quota or a capacity is used up; nothing was done."""
+
     code = "quota_exceeded"
 
 
 class Unavailable(Error):
     """No node responded, or there was no leader, until the timeout. The call had no effect."""
+
     code = "unavailable"
 
 
@@ -58,16 +62,19 @@ class TimedOut(Unavailable):
 
 class UnknownOutcome(Error):
     """The response did not arrive: the write may have been done."""
+
     code = "unknown_outcome"
 
 
 class Deadlock(Error):
     """Waiting would have deadlocked; the message describes the cycle. Nothing was locked."""
+
     code = "deadlock"
 
 
 class LeaseLost(Error):
     """The lock, or the message of a queue, is no longer yours."""
+
     code = "lease_lost"
 
 
@@ -85,6 +92,7 @@ class Corrupted(Error):
 
 class TaskFailed(Error):
     """A task has no value. `verdict` says why, for example failed, timed_out or not_run."""
+
     code = "task_failed"
 
     def __init__(self, message: str, verdict: str = "failed") -> None:
@@ -92,13 +100,29 @@ class TaskFailed(Error):
         self.verdict = verdict
 
 
-_BY_CODE: Dict[str, Type[Error]] = {each.code: each for each in (
-    NotFound, AlreadyExists, PreconditionFailed, InvalidArgument, TooLarge, ResourceExhausted,
-    QuotaExceeded, Unavailable, TimedOut, UnknownOutcome, Deadlock, LeaseLost, Unauthenticated,
-    PermissionDenied, Corrupted)}
+_BY_CODE: dict[str, type[Error]] = {
+    each.code: each
+    for each in (
+        NotFound,
+        AlreadyExists,
+        PreconditionFailed,
+        InvalidArgument,
+        TooLarge,
+        ResourceExhausted,
+        QuotaExceeded,
+        Unavailable,
+        TimedOut,
+        UnknownOutcome,
+        Deadlock,
+        LeaseLost,
+        Unauthenticated,
+        PermissionDenied,
+        Corrupted,
+    )
+}
 
 
-def error_of(code: str, message: str, details: Optional[Dict[str, Any]] = None) -> Error:
+def error_of(code: str, message: str, details: dict[str, Any] | None = None) -> Error:
     made = _BY_CODE.get(code, Error)(message, details)
     made.code = code
     return made

@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Held: what a LockSession returns for a lock."""
-from __future__ import annotations
 
-from typing import TYPE_CHECKING, Dict, List, Optional, Set, Tuple
+from typing import TYPE_CHECKING
 
 from .errors import Error, LeaseLost
 from .types import Fencing, Text, to_bytes
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
     from .locks import LockSession
 
@@ -17,13 +16,14 @@ class Held(Fencing):
     """A held lock, which is also a context manager. Pass `token` with every write under the lock.
     An upgrade changes the token. For several locks, it is the token of the first."""
 
-    def __init__(self, session: LockSession, names: List[Text], tokens: Dict[bytes, int],
-                 count: int = 1) -> None:
+    def __init__(
+        self, session: LockSession, names: list[Text], tokens: dict[bytes, int], count: int = 1
+    ) -> None:
         self._session, self._names, self._count = session, names, count
         # The session's thread updates these after an upgrade or a break.
         self._tokens = tokens
-        self._broken: Set[bytes] = set()
-        self._old: Set[bytes] = set()  # known to be broken from the token of a later grant
+        self._broken: set[bytes] = set()
+        self._old: set[bytes] = set()  # known to be broken from the token of a later grant
         self._released = False
         self.who: object = None  # the thread, or task, that may enter the lock again
 
@@ -32,7 +32,7 @@ class Held(Fencing):
         return self._tokens[to_bytes(self._names[0])]
 
     @property
-    def fence(self) -> Tuple[Text, int, int]:
+    def fence(self) -> tuple[Text, int, int]:
         return self._names[0], self.token, self._session.domain
 
     @property
@@ -59,7 +59,7 @@ class Held(Fencing):
         # A broken lock is not released, because a later Held of this owner may hold it again.
         gone = self._broken | self._old
         self._session.forget(self, gone, self._count)
-        refusal: Optional[Error] = None
+        refusal: Error | None = None
         for name in self._names:
             if to_bytes(name) not in gone:
                 try:
@@ -78,16 +78,19 @@ class Held(Fencing):
         if name in self._tokens and name not in self._broken | self._old:
             self._tokens[name] = token
 
-    def learn_grant(self, names: Dict[bytes, int], token: int) -> None:
+    def learn_grant(self, names: dict[bytes, int], token: int) -> None:
         """Re-entering a lock returns its current token, so a larger token proves that the lock was
         taken away in between."""
         self._old |= {name for name in names if self._tokens.get(name, token) < token}
 
-    def learn_held(self, held: Dict[bytes, int], upgrading: Optional[bytes]) -> bool:
+    def learn_held(self, held: dict[bytes, int], upgrading: bytes | None) -> bool:
         """Compares with `held`, the owner's locks according to the cluster, and returns True if it
         finds a newly broken lock. A larger token belongs to a later hold."""
-        lost = {name for name, token in self._tokens.items()
-                if name not in held or (held[name] > token and name != upgrading)}
+        lost = {
+            name
+            for name, token in self._tokens.items()
+            if name not in held or (held[name] > token and name != upgrading)
+        }
         is_news = bool(lost - self._broken)
         self._broken |= lost
         return is_news

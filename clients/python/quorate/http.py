@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """The subset of HTTP/1.1 that the client needs. This module does no I/O."""
-from __future__ import annotations
 
 import json
-from typing import Any, List, Mapping, Optional
+from typing import Any
+from collections.abc import Mapping
 
 HEAD_BYTES_MAX = 64 << 10
 
@@ -14,20 +14,21 @@ class ProtocolError(OSError):
 
 class Answer:
     """A response: its status, its body, and headers by name."""
+
     __slots__ = ("status", "body", "_head", "_names")
 
     def __init__(self, status: int, head: bytes, body: bytes = b"") -> None:
         self.status, self.body = status, body
         self._head, self._names = head, head.lower()
 
-    def header(self, name: str) -> Optional[str]:
+    def header(self, name: str) -> str | None:
         """Returns a header. It is searched on demand, because most calls need only one or two."""
         at = self._names.find(b"\r\n%s:" % name.lower().encode())
         if at < 0:
             return None
         at += len(name) + 3
         end = self._head.find(b"\r\n", at)
-        return self._head[at:end if end >= 0 else None].strip().decode("latin-1")
+        return self._head[at : end if end >= 0 else None].strip().decode("latin-1")
 
     def json(self) -> Any:
         return json.loads(self.body)
@@ -36,12 +37,13 @@ class Answer:
 class Reader:
     """An incremental parser for one response. Call feed() until it returns True. `answer` is set
     once the headers are complete; a stream reads the body in pieces with take()."""
+
     __slots__ = ("answer", "_buffer", "_pieces", "_left", "_chunked")
 
     def __init__(self) -> None:
-        self.answer: Optional[Answer] = None
+        self.answer: Answer | None = None
         self._buffer = bytearray()
-        self._pieces: List[bytes] = []
+        self._pieces: list[bytes] = []
         self._left = -1  # remaining body bytes; -1: until the connection closes
         self._chunked = False
 
@@ -62,7 +64,7 @@ class Reader:
                 return False
             self._buffer.clear()
             self._begin(data[:end])
-            data = data[end + 4:]
+            data = data[end + 4 :]
             if self.answer is None:  # it was an interim response (1xx)
                 return self.feed(data) if data else False
         return self._take_chunks(data) if self._chunked else self._take_bytes(data)
@@ -119,9 +121,9 @@ class Reader:
                 break
             if len(buffer) < end + size + 4:
                 break
-            if buffer[end + 2 + size:end + size + 4] != b"\r\n":
+            if buffer[end + 2 + size : end + size + 4] != b"\r\n":
                 raise ProtocolError("a chunk is longer than it says")
-            self._pieces.append(bytes(buffer[end + 2:end + 2 + size]))
+            self._pieces.append(bytes(buffer[end + 2 : end + 2 + size]))
             at = end + size + 4
         del buffer[:at]
         return complete and self._finish()
@@ -138,8 +140,9 @@ def _size_of(line: bytes) -> int:
         raise ProtocolError("a chunk without a length") from None
 
 
-def request(method: str, path: str, headers: Mapping[str, str], fixed: str,
-            body: Optional[bytes]) -> bytes:
+def request(
+    method: str, path: str, headers: Mapping[str, str], fixed: str, body: bytes | None
+) -> bytes:
     """Encodes a request. `fixed` has the header lines that are the same for every request."""
     lines = [f"{method} {path} HTTP/1.1\r\n{fixed}"]
     lines += [f"{name}: {value}\r\n" for name, value in headers.items()]

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """SubmittedJob: a handle for a named stream job in a cluster."""
-from __future__ import annotations
 
 import base64
 import contextlib
 import json
 import time
 import urllib.parse
-from typing import TYPE_CHECKING, Any, Dict, List, Optional, Sequence, Tuple, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
+from collections.abc import Sequence
 
 from .connected import Connected
 from .errors import Error, TimedOut
@@ -16,7 +16,7 @@ from .nodes import Nodes
 from .types import deadline_of, duration
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing import Unpack
 
 _POLL = 0.2
 
@@ -27,8 +27,9 @@ class JobFailed(Exception):
 
 class InitialState(TypedDict, total=False):
     """The options of SubmittedJob.submit() that choose the state with which a job starts."""
-    state_of: Optional[str]
-    savepoint: Optional[int]
+
+    state_of: str | None
+    savepoint: int | None
     drop_state: Sequence[str]  # the steps and sources that may lose their state
     keep_state: Sequence[str]  # the steps whose key or fixed table was only rewritten
 
@@ -38,14 +39,22 @@ def listed_names(names: Sequence[str]) -> str:
 
 
 class SubmittedJob(Connected):
-    def __init__(self, name: str, nodes: Nodes = None, *, pool: str = "default",
-                 **options: Unpack[Options]) -> None:
+    def __init__(
+        self, name: str, nodes: Nodes = None, *, pool: str = "default", **options: Unpack[Options]
+    ) -> None:
         super().__init__(nodes, options)
         self.name, self._pool = name, pool
         self._path = "/v1/jobs/" + urllib.parse.quote(name, safe="")
 
-    def submit(self, script: str, *, parallel: int = 1, interval: Optional[float] = None,
-               runner: Optional[str] = None, **state: Unpack[InitialState]) -> None:
+    def submit(
+        self,
+        script: str,
+        *,
+        parallel: int = 1,
+        interval: float | None = None,
+        runner: str | None = None,
+        **state: Unpack[InitialState],
+    ) -> None:
         """Starts the job with an SQL script. Errors in the script appear in the status. `interval`
         is the number of seconds between checkpoints. The job starts from the newest checkpoint or
         the given `savepoint` of the job `state_of`, if that is set. With runner="flink=URL", it
@@ -55,17 +64,25 @@ class SubmittedJob(Connected):
         keep_state = listed_names(state.pop("keep_state", ())) or None
         if state:
             raise TypeError(f"submit() has no option {', '.join(state)}")
-        body = {"script": script, "parallel": parallel, "from": state_of, "savepoint": savepoint,
-                "interval": None if interval is None else duration(interval), "runner": runner,
-                "drop_state": drop_state, "keep_state": keep_state}
+        body = {
+            "script": script,
+            "parallel": parallel,
+            "from": state_of,
+            "savepoint": savepoint,
+            "interval": None if interval is None else duration(interval),
+            "runner": runner,
+            "drop_state": drop_state,
+            "keep_state": keep_state,
+        }
         self._post("submit", {name: value for name, value in body.items() if value is not None})
 
-    def status(self) -> Dict[str, Any]:
+    def status(self) -> dict[str, Any]:
         """Returns the status of the job, including "state" and "error"."""
         return self._transport.ask(
-            self._keys.read("GET", self._path, json_of, query={"pool": self._pool}))
+            self._keys.read("GET", self._path, json_of, query={"pool": self._pool})
+        )
 
-    def wait(self, timeout: Optional[float] = None) -> Dict[str, Any]:
+    def wait(self, timeout: float | None = None) -> dict[str, Any]:
         """Waits until the job has finished or was cancelled, and returns its status. Raises
         JobFailed if it fails."""
         deadline = deadline_of(timeout)
@@ -77,7 +94,7 @@ class SubmittedJob(Connected):
             time.sleep(_POLL)
         return status
 
-    def cancel(self, timeout: Optional[float] = 120, *, force: bool = False) -> None:
+    def cancel(self, timeout: float | None = 120, *, force: bool = False) -> None:
         """Ends the job. For a job in Flink, it waits until the savepoint is recorded, or raises
         TimedOut. `force` ends such a job at once, and is for a Flink that will not come back."""
         deadline = deadline_of(timeout)
@@ -103,9 +120,15 @@ class SubmittedJob(Connected):
         """Removes the job and its state. Raises PreconditionFailed if it has not ended."""
         self._transport.ask(self._keys.write("DELETE", self._path, json_of, {"pool": self._pool}))
 
-    def _facts(self, state_of: Optional[str], savepoint: Optional[int],
-               drop_state: Sequence[str], keep_state: Sequence[str]) -> List[Tuple[str, bytes]]:
+    def _facts(
+        self,
+        state_of: str | None,
+        savepoint: int | None,
+        drop_state: Sequence[str],
+        keep_state: Sequence[str],
+    ) -> list[tuple[str, bytes]]:
         """Returns what the engine needs to check a script. The worker checks what is missing."""
+
         def get(path: str, **query: Any) -> Any:
             return self._transport.ask(self._keys.read("GET", path, json_of, query=query))
 
@@ -114,18 +137,30 @@ class SubmittedJob(Connected):
             facts.append(("--keep-state", listed_names(keep_state).encode()))
         with contextlib.suppress(Error):
             if state_of is not None:
-                saved = get(f"/v1/jobs/{urllib.parse.quote(state_of, safe='')}/state",
-                            pool=self._pool, savepoint=savepoint or 0)
-                facts.append(("--from", base64.b64decode(saved.get("state_base64", ""))
-                              or saved.get("state", "").encode()))
-            page: Dict[str, Any] = {"after": ""}
+                saved = get(
+                    f"/v1/jobs/{urllib.parse.quote(state_of, safe='')}/state",
+                    pool=self._pool,
+                    savepoint=savepoint or 0,
+                )
+                facts.append(
+                    (
+                        "--from",
+                        base64.b64decode(saved.get("state_base64", ""))
+                        or saved.get("state", "").encode(),
+                    )
+                )
+            page: dict[str, Any] = {"after": ""}
             while "after" in page:
                 page = get("/v1/keyspaces", after=page["after"])
-                facts += [("--volatile", one["name"].encode()) for one in page["keyspaces"]
-                          if one["volatile"]]
+                facts += [
+                    ("--volatile", one["name"].encode())
+                    for one in page["keyspaces"]
+                    if one["volatile"]
+                ]
         return facts
 
-    def _post(self, verb: str, body: Dict[str, Any]) -> Any:
+    def _post(self, verb: str, body: dict[str, Any]) -> Any:
         text = json.dumps({**body, "pool": self._pool}).encode()
         return self._transport.ask(
-            self._keys.write("POST", f"{self._path}/{verb}", json_of, None, text))
+            self._keys.write("POST", f"{self._path}/{verb}", json_of, None, text)
+        )

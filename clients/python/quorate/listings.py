@@ -2,10 +2,10 @@
 """The requests for listings and keyspaces. The blocking and asyncio clients share them.
 
 They concern the whole cluster, so a client's keyspace and consistency do not apply to them."""
-from __future__ import annotations
 
 import json
-from typing import Any, Callable, Dict, List, Mapping, Optional, Tuple, TypedDict
+from typing import Any, TypedDict
+from collections.abc import Callable, Mapping
 from urllib.parse import urlencode
 
 from .calls import Call
@@ -13,14 +13,15 @@ from .http import Answer
 from .keys import Pages, Query, json_of, once_only, only
 from .types import Text, segment, take_bytes, to_bytes
 
-Row = Dict[str, Any]
+Row = dict[str, Any]
 
 
 class Quota(TypedDict, total=False):
     """The changeable settings of a keyspace. None removes a setting."""
-    keys_max: Optional[int]
-    bytes_max: Optional[int]
-    compress_above: Optional[int]  # values of at least this size are compressed
+
+    keys_max: int | None
+    bytes_max: int | None
+    compress_above: int | None  # values of at least this size are compressed
     local_reads: bool  # every node serves repeated reads from its coherent cache
 
 
@@ -36,9 +37,12 @@ def caches() -> Pages[Row]:
     return _by_name("caches", "regions", "region", {})
 
 
-def jobs(prefix: Text) -> Call[List[Row]]:
-    return Call("GET", "/v1/jobs?" + urlencode({"prefix": to_bytes(prefix)}),
-                parse=lambda answer: list(answer.json()["jobs"]))
+def jobs(prefix: Text) -> Call[list[Row]]:
+    return Call(
+        "GET",
+        "/v1/jobs?" + urlencode({"prefix": to_bytes(prefix)}),
+        parse=lambda answer: list(answer.json()["jobs"]),
+    )
 
 
 def create_keyspace(name: str, partitions: int, volatile: bool, quota: Quota) -> Call[Row]:
@@ -69,13 +73,13 @@ def _write(method: str, path: str, body: Mapping[str, Any]) -> Call[Row]:
 
 
 def _by_name(route: str, field: str, name: str, query: Query) -> Pages[Row]:
-    def read(answer: Answer) -> Tuple[List[Row], Optional[Query]]:
+    def read(answer: Answer) -> tuple[list[Row], Query | None]:
         page = answer.json()
         rows = page[field]
         has_more = rows and page.get("more", True)  # keyspaces end with an empty page
         return rows, {"after": take_bytes(rows[-1], name)} if has_more else None
 
-    def get(more: Query, parse: Callable[[Answer], List[Row]]) -> Call[List[Row]]:
+    def get(more: Query, parse: Callable[[Answer], list[Row]]) -> Call[list[Row]]:
         return Call("GET", f"/v1/{route}?{urlencode({**query, **more})}".rstrip("?"), parse=parse)
 
     return Pages(get, read)

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 """LockSession: an owner of locks, which lives as long as this process renews its lease."""
-from __future__ import annotations
 
 import json
 import os
@@ -11,24 +10,41 @@ import traceback
 import uuid
 from collections import Counter
 from contextlib import contextmanager
-from typing import (TYPE_CHECKING, Any, Callable, Dict, Generator, Iterator, List, Mapping,
-                    NamedTuple, Optional, Sequence, Set, Tuple, TypedDict, cast)
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, cast
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from urllib.parse import urlencode
 
 from .calls import Call, Connecting, Lost, Watchdog, Settings, is_forgotten
 from .claims import Claim, Holds, now
 from .debts import TRANSIENT, Debt, Debts
-from .errors import (AlreadyExists, Error, LeaseLost, NotFound, PreconditionFailed, TimedOut,
-                     Unavailable, UnknownOutcome)
+from .errors import (
+    AlreadyExists,
+    Error,
+    LeaseLost,
+    NotFound,
+    PreconditionFailed,
+    TimedOut,
+    Unavailable,
+    UnknownOutcome,
+)
 from .held import Held
 from .keys import json_of, once_only
 from .nodes import Nodes
 from .transport import Transport
-from .types import (Text, many, milliseconds, put_bytes, seconds, segment, take_bytes, to_bytes,
-                    whole)
+from .types import (
+    Text,
+    many,
+    milliseconds,
+    put_bytes,
+    seconds,
+    segment,
+    take_bytes,
+    to_bytes,
+    whole,
+)
 
 if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
+    from typing import Self, Unpack
 
 # Seconds that a request may take in addition to its wait for the lock.
 _SLACK = 10.0
@@ -36,8 +52,9 @@ _SLACK = 10.0
 
 class Caller(NamedTuple):
     """The thread or task that makes a call, and the event that interrupts its wait."""
+
     who: object
-    stop: Optional[threading.Event] = None
+    stop: threading.Event | None = None
 
 
 def _this_thread() -> Caller:
@@ -46,9 +63,10 @@ def _this_thread() -> Caller:
 
 class Owning(TypedDict, total=False):
     """The options for the owner of a session."""
-    owner: Optional[str]
+
+    owner: str | None
     join: bool
-    on_lost: Optional[Callable[[], object]]
+    on_lost: Callable[[], object] | None
     domain: int
 
 
@@ -60,14 +78,14 @@ class States:
     """Tracks the locks that a watch has reported, to report only differences after a reconnect."""
 
     def __init__(self) -> None:
-        self._told: Dict[bytes, Dict[str, Any]] = {}  # by name, the last event of each
-        self._seen: Set[bytes] = set()
+        self._told: dict[bytes, dict[str, Any]] = {}  # by name, the last event of each
+        self._seen: set[bytes] = set()
 
     def begin(self) -> None:
         """Starts a new connection, on which the node first sends all locks in use."""
         self._seen = set()
 
-    def take(self, event: Dict[str, Any]) -> List[Dict[str, Any]]:
+    def take(self, event: dict[str, Any]) -> list[dict[str, Any]]:
         """Returns the events that the caller sees for an event from the node."""
         kind, name = event["type"], take_bytes(event, "name") or b""
         if kind == "ready":
@@ -104,29 +122,43 @@ class LockSession:
     other one. When the owner ends, it ends for both.
     """
 
-    def __init__(self, nodes: Nodes = None, *, lease: float = 10.0,
-                 **options: Unpack[SessionOptions]) -> None:
+    def __init__(
+        self, nodes: Nodes = None, *, lease: float = 10.0, **options: Unpack[SessionOptions]
+    ) -> None:
         owner, self._on_lost = options.get("owner"), options.get("on_lost")
         self.owner = owner or f"{socket.gethostname()}:{os.getpid()}:{uuid.uuid4().hex[:8]}"
         self.lease, self.domain = seconds(lease), whole(options.get("domain", 0), "domain")
-        connecting = cast(Connecting, {name: value for name, value in options.items()
-                                       if name not in Owning.__optional_keys__})
+        connecting = cast(
+            Connecting,
+            {
+                name: value
+                for name, value in options.items()
+                if name not in Owning.__optional_keys__
+            },
+        )
         self.settings = Settings(nodes, connecting)
         self._transport = Transport(self.settings)
-        self._heart = Transport(Settings(nodes, {
-            **connecting, "timeout": min(lease / 3, self.settings.timeout),
-            "try_timeout": min(lease / 6, self.settings.try_timeout)}))
+        self._heart = Transport(
+            Settings(
+                nodes,
+                {
+                    **connecting,
+                    "timeout": min(lease / 3, self.settings.timeout),
+                    "try_timeout": min(lease / 6, self.settings.try_timeout),
+                },
+            )
+        )
         self._process = os.getpid()
         self._lost, self._closing = threading.Event(), threading.Event()
         self._wake = threading.Event()  # wakes the thread for pending releases, or to exit
         self._good_until = 0.0
         self._taken: Counter[bytes] = Counter()  # hold counts by name, as acquired by this session
-        self._held: Set[Held] = set()  # all unreleased ones
+        self._held: set[Held] = set()  # all unreleased ones
         self._guard, self._debts = threading.Lock(), Debts()
         self.caller: Callable[[], Caller] = _this_thread
         self._waiter: object = None  # the thread or task that is acquiring
-        self._calls = 0              # its number of calls in progress
-        self._upgrading: Optional[bytes] = None
+        self._calls = 0  # its number of calls in progress
+        self._upgrading: bytes | None = None
         self._broken_seen = 0
         self._joined = self._open(owner is not None, options.get("join", False))
         self._thread = threading.Thread(target=self._keep, daemon=True, name="quorate-lease")
@@ -172,8 +204,10 @@ class LockSession:
         """Opens the owner, and returns True if another session had already opened it. It is looked
         up first, because opening it again would change its lease."""
         lease_ms = milliseconds(self.lease)
-        taken = AlreadyExists(f"another session uses the name {self.owner!r}, or used it and its "
-                              "lease has not expired; set the option 'join' to share the name")
+        taken = AlreadyExists(
+            f"another session uses the name {self.owner!r}, or used it and its "
+            "lease has not expired; set the option 'join' to share the name"
+        )
         if named:
             try:
                 theirs = self._get(self._owner_path(""))["lease_ms"]
@@ -210,8 +244,12 @@ class LockSession:
                 break
             self._good_until = max(self._good_until, renewed_until)
             # An upgrade whose response was lost looks like a break until its outcome is known.
-            if (is_heard and self._debts.pay(self._heart, wait=False)
-                    and broken != self._broken_seen and self._look_for_broken(broken)):
+            if (
+                is_heard
+                and self._debts.pay(self._heart, wait=False)
+                and broken != self._broken_seen
+                and self._look_for_broken(broken)
+            ):
                 self._tell_lost()
         self._heart.close()
         if not self._closing.is_set():
@@ -238,16 +276,16 @@ class LockSession:
         with self._guard:
             return any([one.learn_held(held, self._upgrading) for one in asked & self._held])
 
-    def _tokens_of_all(self, transport: Transport) -> Dict[bytes, int]:
+    def _tokens_of_all(self, transport: Transport) -> dict[bytes, int]:
         """Returns the tokens of all locks that the owner holds, by name."""
         return {name: lock["token"] for name, lock in self._look(transport)[0].items()}
 
-    def _look(self, transport: Transport) -> Tuple[Holds, int]:
+    def _look(self, transport: Transport) -> tuple[Holds, int]:
         """Returns the owner's holds, and the ticket of its wait or 0. The wait is taken from the
         first page, because a lock that is granted while the pages are read may be missing from
         them."""
         held: Holds = {}
-        ticket: Optional[int] = None
+        ticket: int | None = None
         while True:
             path = self._owner_path("", {"after": max(held)} if held else {})
             owner = transport.ask(Call("GET", path, parse=json_of))
@@ -271,7 +309,7 @@ class LockSession:
     # ---- one thread per session ------------------------------------------------------------------
 
     @contextmanager
-    def _entering(self, keys: List[bytes]) -> Iterator[object]:
+    def _entering(self, keys: list[bytes]) -> Iterator[object]:
         """Raises RuntimeError if another thread or task holds one of the locks, or is waiting for
         any lock. The cluster sees both as one owner, so it would let this caller in instead of
         blocking it."""
@@ -280,9 +318,12 @@ class LockSession:
         who = self.caller().who
         with self._guard:
             if (self._calls and self._waiter != who) or any(
-                    one.who != who and one.covers(key) for one in self._held for key in keys):
-                raise RuntimeError("another thread or task locks with this LockSession: each needs "
-                                   "a session of its own")
+                one.who != who and one.covers(key) for one in self._held for key in keys
+            ):
+                raise RuntimeError(
+                    "another thread or task locks with this LockSession: each needs "
+                    "a session of its own"
+                )
             self._waiter = who
             self._calls += 1
         try:
@@ -298,19 +339,20 @@ class LockSession:
 
     # ---- locks ----------------------------------------------------------------------------------
 
-    def acquire(self, name: Text, *, shared: bool = False, wait: Optional[float] = None) -> Held:
+    def acquire(self, name: Text, *, shared: bool = False, wait: float | None = None) -> Held:
         """Acquires the lock. `wait` is the maximum wait in seconds; None means a day, and 0 means
         no waiting. Raises TimedOut if the lock does not become free in time, and Deadlock if
         waiting would deadlock."""
         mode = {"mode": "shared" if shared else "exclusive"}
         return self._acquire([name], self._lock_path(name, "/acquire"), mode, wait)
 
-    def lock(self, name: Text, *, shared: bool = False, wait: Optional[float] = None) -> Held:
+    def lock(self, name: Text, *, shared: bool = False, wait: float | None = None) -> Held:
         """An alias of acquire(): with session.lock("x") as held: ..."""
         return self.acquire(name, shared=shared, wait=wait)
 
-    def acquire_many(self, names: Sequence[Text], *, shared: Sequence[Text] = (),
-                     wait: Optional[float] = None) -> Held:
+    def acquire_many(
+        self, names: Sequence[Text], *, shared: Sequence[Text] = (), wait: float | None = None
+    ) -> Held:
         """Acquires `names` exclusively and `shared` in shared mode, all or none. Clients that take
         all their locks with one such call do not deadlock."""
         names, shared = many(names, "names"), many(shared, "shared")
@@ -319,13 +361,14 @@ class LockSession:
         path = "/v1/locks:acquire" + self._query()
         return self._acquire([*names, *shared], path, {"locks": items}, wait)
 
-    def acquire_permits(self, name: Text, *, limit: int, permits: int = 1,
-                        wait: Optional[float] = None) -> Held:
+    def acquire_permits(
+        self, name: Text, *, limit: int, permits: int = 1, wait: float | None = None
+    ) -> Held:
         """Acquires `permits` of a semaphore that has `limit` permits in total."""
         body = {"permits": permits, "limit": limit}
         return self._acquire([name], self._lock_path(name, "/acquire"), body, wait, permits)
 
-    def upgrade(self, name: Text, *, wait: Optional[float] = None) -> int:
+    def upgrade(self, name: Text, *, wait: float | None = None) -> int:
         """Converts a shared lock to an exclusive one, ahead of all waiters. Returns the new token,
         which later writes must use; Held.token changes, too."""
         key = to_bytes(name)
@@ -349,7 +392,7 @@ class LockSession:
         """Converts an exclusive lock to a shared one, and keeps the token."""
         return int(self._call("POST", self._lock_path(name, "/downgrade"), self._who())["token"])
 
-    def release(self, name: Text, count: int = 1, *, quiet: bool = False) -> Optional[int]:
+    def release(self, name: Text, count: int = 1, *, quiet: bool = False) -> int | None:
         """Releases the lock, and returns how often it is still held. Returns None if no node
         responds; the session's thread then retries the release. With `quiet`, a lock that is
         already gone is not an error."""
@@ -367,12 +410,12 @@ class LockSession:
 
     # ---- the locks of all owners -----------------------------------------------------------------
 
-    def info(self, name: Text) -> Dict[str, Any]:
+    def info(self, name: Text) -> dict[str, Any]:
         """Returns the holders and waiters in the format of the HTTP route. Raises NotFound if there
         are none."""
-        return cast(Dict[str, Any], self._get(self._lock_path(name, "")))
+        return cast(dict[str, Any], self._get(self._lock_path(name, "")))
 
-    def locks(self, prefix: Text = b"") -> Iterator[Dict[str, Any]]:
+    def locks(self, prefix: Text = b"") -> Iterator[dict[str, Any]]:
         """Yields the locks in use, sorted by name, in the format of the HTTP route."""
         query, more = {"prefix": to_bytes(prefix)}, True
         while more:
@@ -381,13 +424,13 @@ class LockSession:
             more = page["more"]
             query["after"] = (take_bytes(page["locks"][-1], "name") or b"") if more else b""
 
-    def break_lock(self, name: Text, owner: Optional[str] = None) -> int:
+    def break_lock(self, name: Text, owner: str | None = None) -> int:
         """Takes the lock from all its holders, or from one, without their consent. Use it only if
         you know that they are dead. Returns the number of holders that lost it."""
         body = {} if owner is None else put_bytes({}, "owner", owner)
         return int(self._call("POST", self._lock_path(name, "/break"), body)["count"])
 
-    def watch(self, prefix: Text = b"") -> Generator[Dict[str, Any], None, None]:
+    def watch(self, prefix: Text = b"") -> Generator[dict[str, Any]]:
         """Yields an event of type "lock" for each lock in use, then "ready". After that it yields
         "lock" whenever a lock has changed, and "free" when it is no longer in use. Intermediate
         states may be skipped. The watch survives failovers, and raises Unavailable only after
@@ -410,8 +453,14 @@ class LockSession:
         query = self._query({"prefix": to_bytes(prefix), "format": "lines"})
         return Call("GET", "/v1/locks:watch" + query, parse=json_of)
 
-    def _acquire(self, names: List[Text], path: str, body: Mapping[str, Any],
-                 wait: Optional[float], count: int = 1) -> Held:
+    def _acquire(
+        self,
+        names: list[Text],
+        path: str,
+        body: Mapping[str, Any],
+        wait: float | None,
+        count: int = 1,
+    ) -> Held:
         def give_back(_: int) -> None:
             for name in names:
                 self._debts.add(self._debt(name, count))
@@ -434,13 +483,13 @@ class LockSession:
                 self._held.add(held)
             return held
 
-    def _own_tokens(self, keys: List[bytes], token: int) -> Dict[bytes, int]:
+    def _own_tokens(self, keys: list[bytes], token: int) -> dict[bytes, int]:
         """For several locks, the cluster returns only the largest token. A lock that was already
         held keeps its smaller token, and writes must use that, or they would fence off the outer
         critical section."""
         with self._guard:
             is_entered = any(one.covers(key) for one in self._held for key in keys)
-        theirs: Dict[bytes, int] = {}
+        theirs: dict[bytes, int] = {}
         if len(keys) > 1 and (is_entered or self._joined):
             try:
                 theirs = self._tokens_of_all(self._transport)
@@ -452,7 +501,7 @@ class LockSession:
         self._taken[key] -= count or self._taken[key]
         self._taken += Counter()  # removes the locks whose count is 0
 
-    def forget(self, held: Held, gone: Set[bytes], count: int) -> None:
+    def forget(self, held: Held, gone: set[bytes], count: int) -> None:
         """Forgets a Held that is being released. `gone` names its locks that were broken."""
         with self._guard:
             self._held.discard(held)
@@ -464,34 +513,34 @@ class LockSession:
             for one in self._held:
                 one.learn_token(key, token)
 
-    def _query(self, query: Optional[Mapping[str, Any]] = None) -> str:
+    def _query(self, query: Mapping[str, Any] | None = None) -> str:
         known = {**(query or {}), **({"domain": self.domain} if self.domain else {})}
         return "?" + urlencode(known) if known else ""
 
     def _lock_path(self, name: Text, verb: str) -> str:
         return "/v1/locks/" + segment(name, "the name of a lock") + verb + self._query()
 
-    def _owner_path(self, verb: str, query: Optional[Mapping[str, Any]] = None) -> str:
+    def _owner_path(self, verb: str, query: Mapping[str, Any] | None = None) -> str:
         return "/v1/lock-owners/" + segment(self.owner, "the owner") + verb + self._query(query)
 
-    def _who(self) -> Dict[str, Any]:
+    def _who(self) -> dict[str, Any]:
         return put_bytes({}, "owner", self.owner)
 
     def _get(self, path: str) -> Any:
         return self._transport.ask(Call("GET", path, parse=json_of))
 
-    def _call(self, method: str, path: str, body: Optional[Mapping[str, Any]] = None) -> Any:
+    def _call(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
         return self._transport.ask(self._change(method, path, body))
 
-    def _change(self, method: str, path: str,
-                body: Optional[Mapping[str, Any]] = None) -> Call[Any]:
+    def _change(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Call[Any]:
         data = json.dumps(body).encode() if body is not None else b""
         return Call(method, path, data, once_only(), parse=json_of)
 
     def _debt(self, name: Text, count: int) -> Debt:
         """Returns an idempotent function that sends a release. _taken must already reflect it."""
-        call = self._change("POST", self._lock_path(name, "/release"),
-                            {**self._who(), "count": count})
+        call = self._change(
+            "POST", self._lock_path(name, "/release"), {**self._who(), "count": count}
+        )
         key, since, kept = to_bytes(name), now(), self._taken[to_bytes(name)]
 
         def release(transport: Transport) -> int:
@@ -508,8 +557,14 @@ class LockSession:
 
         return release
 
-    def _claim(self, path: str, body: Mapping[str, Any], wait: Optional[float],
-               token_in: Callable[[Holds], int], is_upgrade: bool = False) -> Claim:
+    def _claim(
+        self,
+        path: str,
+        body: Mapping[str, Any],
+        wait: float | None,
+        token_in: Callable[[Holds], int],
+        is_upgrade: bool = False,
+    ) -> Claim:
         most = 86_400.0 if wait is None else milliseconds(wait) / 1000
         return Claim(path, {**self._who(), **body}, most, token_in, is_upgrade)
 
@@ -570,12 +625,15 @@ class LockSession:
         if token:
             return token
         if left <= 0:
-            raise Unavailable("the wait ends") if ticket else TimedOut(
-                "the lock did not become free in time")
+            raise (
+                Unavailable("the wait ends")
+                if ticket
+                else TimedOut("the lock did not become free in time")
+            )
         claim.begin(left, ticket)
         return 0
 
-    def _fate(self, claim: Claim, transport: Transport) -> Tuple[int, int]:
+    def _fate(self, claim: Claim, transport: Transport) -> tuple[int, int]:
         """Returns the token if the claim was granted, and the ticket of its wait if it still
         waits."""
         try:
@@ -584,17 +642,18 @@ class LockSession:
         except NotFound:
             return 0, 0
 
-    def _outcome(self, claim: Claim, transport: Transport) -> Dict[str, Any]:
+    def _outcome(self, claim: Claim, transport: Transport) -> dict[str, Any]:
         try:
-            return cast(Dict[str, Any], transport.ask(claim.call(background=True)))
+            return cast(dict[str, Any], transport.ask(claim.call(background=True)))
         except UnknownOutcome as error:
             if not is_forgotten(error):
                 raise
         token, ticket = self._fate(claim, transport)
         return {"granted": bool(token), "token": token, "ticket": ticket}
 
-    def _end(self, claim: Claim, on_late_grant: Callable[[int], None],
-             transport: Transport) -> None:
+    def _end(
+        self, claim: Claim, on_late_grant: Callable[[int], None], transport: Transport
+    ) -> None:
         outcome = self._outcome(claim, transport)
         if not outcome["granted"]:
             if not (ticket := outcome["ticket"]):

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """The addresses of a cluster's nodes, and the choice among them."""
-from __future__ import annotations
 
 import math
 import os
 import re
 import time
-from typing import Dict, Iterable, List, NamedTuple, Optional, Tuple, Union
+from typing import NamedTuple, Union
+from collections.abc import Iterable
 
 # None stands for the variable QUORATE_NODES or, if that is not set, for 127.0.0.1:8001.
 Nodes = Union[str, Iterable[str], None]
@@ -26,16 +26,17 @@ class Node(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
-def _parse(text: object) -> Tuple[Optional[str], Node]:
+def _parse(text: object) -> tuple[str | None, Node]:
     match = _ADDRESS.fullmatch(text.strip()) if isinstance(text, str) else None
     if match is None or not 0 < int(match[3]) < 65536:
-        raise ValueError(f"{text!r} is not the address of a node: it must be HOST:PORT, "
-                         "http://HOST:PORT or https://HOST:PORT")
+        raise ValueError(
+            f"{text!r} is not the address of a node: it must be HOST:PORT, "
+            "http://HOST:PORT or https://HOST:PORT"
+        )
     return match[1], Node(match[2].strip("[]"), int(match[3]))
 
 
-def parse_nodes(given: Nodes, tls: bool,
-                tls_by_default: bool = False) -> Tuple[List[Node], bool]:
+def parse_nodes(given: Nodes, tls: bool, tls_by_default: bool = False) -> tuple[list[Node], bool]:
     """Returns the nodes, and whether they use TLS. `tls` is True if the client's options require
     it. `tls_by_default` applies to addresses without a scheme."""
     if given is None:
@@ -57,13 +58,13 @@ class Route:
     failure moves all of them to the next node; a race at worst skips a node. Only configured nodes
     are used, so no response can redirect a password elsewhere."""
 
-    def __init__(self, nodes: List[Node]) -> None:
+    def __init__(self, nodes: list[Node]) -> None:
         self._nodes, self._position = nodes, 0
         self.node = nodes[0]
         self.cluster = "any"  # the cluster id sent with requests; other clusters reject them
-        self._said: Dict[Node, str] = {}
-        self._node_id: Optional[str] = None  # the id of `node`, once a search has found it
-        self._leader: Optional[str] = None
+        self._said: dict[Node, str] = {}
+        self._node_id: str | None = None  # the id of `node`, once a search has found it
+        self._leader: str | None = None
         self._streak, self._searched = 0, -math.inf
 
     def note_leader(self, leader: str) -> bool:
@@ -71,8 +72,12 @@ class Route:
         now search the configured nodes for it, and pass the result to follow()."""
         self._streak = self._streak + 1 if leader == self._leader else 1
         self._leader = leader
-        if (leader == self._node_id or self._streak < _LEADER_STREAK or len(self._nodes) == 1
-                or time.monotonic() < self._searched + _SEARCH_INTERVAL):
+        if (
+            leader == self._node_id
+            or self._streak < _LEADER_STREAK
+            or len(self._nodes) == 1
+            or time.monotonic() < self._searched + _SEARCH_INTERVAL
+        ):
             return False
         self._searched = time.monotonic()
         return True
@@ -80,7 +85,7 @@ class Route:
     def follow(self, node: Node, node_id: str) -> None:
         self._position, self.node, self._node_id = self._nodes.index(node), node, node_id
 
-    def learn(self, node: Node, cluster: Optional[str]) -> None:
+    def learn(self, node: Node, cluster: str | None) -> None:
         """Pins the cluster id from the first response. If a majority of the nodes later report
         another id, that cluster has replaced the first one, for example after a restore."""
         if not cluster or self._said.get(node) == cluster:

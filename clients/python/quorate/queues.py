@@ -1,38 +1,46 @@
 # SPDX-License-Identifier: Apache-2.0
 """Queues: a message is delivered until a consumer acknowledges it. The asyncio version is
 aio/queues.py."""
-from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any, Dict, Iterable, Iterator, List, Optional, Union
+from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable, Iterator
 
 from .batcher import Batcher
 from .connected import Connected
 from .errors import Unavailable, UnknownOutcome
 from .keys import Options
-from .messages import (Configuration, Delivery, Messages, Peeked, Sending, Sent, batch_of,
-                       selects_partition)
+from .messages import (
+    Configuration,
+    Delivery,
+    Messages,
+    Peeked,
+    Sending,
+    Sent,
+    batch_of,
+    selects_partition,
+)
 from .nodes import Nodes
 from .types import Fence, Text, duration, many, seconds
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing import Unpack
 
 
 class Message(Delivery["Queue"]):
     """A received message. It is delivered again unless you ack() it before its lease expires."""
 
-    def ack(self, *, fence: Optional[Fence] = None) -> None:
+    def ack(self, *, fence: Fence | None = None) -> None:
         """Acknowledges the message. Raises LeaseLost if another consumer has received it since, or
         if the lock of the fence is lost. Raises PreconditionFailed if a later holder of that lock
         has used this queue."""
         self.queue.ack(self.receipt, fence=fence)
 
-    def nack(self, *, delay: float = 0, fence: Optional[Fence] = None) -> None:
+    def nack(self, *, delay: float = 0, fence: Fence | None = None) -> None:
         """Returns the message to the queue, to be delivered again after `delay` seconds."""
         self.queue.settle("nack", self.receipt, fence=fence, delay=duration(delay))
 
-    def extend(self, lease: float, *, fence: Optional[Fence] = None) -> None:
+    def extend(self, lease: float, *, fence: Fence | None = None) -> None:
         """Extends the lease to `lease` seconds from now."""
         self.queue.settle("extend", self.receipt, fence=fence, lease=duration(lease))
 
@@ -48,24 +56,23 @@ class Queue(Connected):
                 message.ack()
     """
 
-    def __init__(self, name: Text, nodes: Nodes = None,
-                 **options: Unpack[Options]) -> None:
+    def __init__(self, name: Text, nodes: Nodes = None, **options: Unpack[Options]) -> None:
         super().__init__(nodes, options)
         self._messages = Messages(name, self._keys)
         self._transport.follows_leader = True
         self._sends = Batcher(self._transport, self._messages.merge_sends)
         self._acks = Batcher(self._transport, self._messages.merge_acks)
 
-    def send(self, body: Text, *, fence: Optional[Fence] = None,
-             **options: Unpack[Sending]) -> int:
+    def send(self, body: Text, *, fence: Fence | None = None, **options: Unpack[Sending]) -> int:
         """Sends a message and returns its number. Messages with the same `key` are delivered in
         order, one at a time. `headers` is a mapping of strings, `priority` is 0 to 9, and `delay`
         and `ttl` are in seconds. A message with an `id` that was sent before is ignored as a
         duplicate."""
         return self.send_many([{"body": body, **options}], fence=fence)[0]
 
-    def send_many(self, messages: Iterable[Union[Text, Sent]], *,
-                  fence: Optional[Fence] = None) -> List[int]:
+    def send_many(
+        self, messages: Iterable[Text | Sent], *, fence: Fence | None = None
+    ) -> list[int]:
         """Sends all messages or none. Each is a body, or a dictionary with "body" and the options
         of send()."""
         messages = batch_of(messages)
@@ -76,8 +83,15 @@ class Queue(Connected):
             return self._transport.ask(call)
         return self._sends.ask(call, messages)
 
-    def receive(self, limit: int = 1, *, wait: float = 0, lease: Optional[float] = None,
-                fence: Optional[Fence] = None, ack: Iterable[Message] = ()) -> List[Message]:
+    def receive(
+        self,
+        limit: int = 1,
+        *,
+        wait: float = 0,
+        lease: float | None = None,
+        fence: Fence | None = None,
+        ack: Iterable[Message] = (),
+    ) -> list[Message]:
         """Returns up to `limit` messages, or an empty list if none arrives within `wait` seconds.
         The same request first acknowledges the messages in `ack`, and skips those whose receipts
         are stale."""
@@ -91,12 +105,12 @@ class Queue(Connected):
                 if rows or not has_stale:
                     return [Message(self, **fields) for fields in rows]
                 receipts = []  # a stale receipt has ended the wait early
-            except (Unavailable, UnknownOutcome):  # lost messages return after their lease
+            except Unavailable, UnknownOutcome:  # lost messages return after their lease
                 if time.monotonic() > end + timeout:
                     raise
                 time.sleep(0.05)
 
-    def ack(self, *receipts: str, fence: Optional[Fence] = None) -> List[str]:
+    def ack(self, *receipts: str, fence: Fence | None = None) -> list[str]:
         """Acknowledges messages, and returns the stale receipts. Raises LeaseLost if all are
         stale."""
         if fence is not None:
@@ -125,16 +139,17 @@ class Queue(Connected):
         empty."""
         return self._transport.ask(self._messages.configure(settings))
 
-    def partitions(self) -> List[Dict[str, Any]]:
+    def partitions(self) -> list[dict[str, Any]]:
         """Returns the location ("group", "node") and the counts ("waiting", ...) of each
         partition."""
         return self._transport.ask(self._messages.partitions())
 
-    def stats(self) -> Dict[str, Any]:
+    def stats(self) -> dict[str, Any]:
         """Returns the settings and counts. Raises NotFound if the queue does not exist yet."""
         return self._transport.ask(self._messages.stats())
 
-    def settle(self, verb: str, *receipts: str, fence: Optional[Fence] = None,
-               **fields: str) -> List[str]:
+    def settle(
+        self, verb: str, *receipts: str, fence: Fence | None = None, **fields: str
+    ) -> list[str]:
         """Sends an ack, nack or extend for the receipts, and returns the stale ones."""
         return self._transport.ask(self._messages.settle(verb, receipts, fence, **fields))

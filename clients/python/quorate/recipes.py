@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Recipes that build on locks: read-write locks, semaphores, elections and barriers."""
-from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Optional, Tuple
+from typing import TYPE_CHECKING
 
 from .client import Client
 from .errors import LeaseLost, NotFound, TimedOut
@@ -12,7 +11,7 @@ from .locks import LockSession
 from .types import Fencing, Text, deadline_of, take_bytes, to_bytes, whole
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 
 class ReadWriteLock:
@@ -21,10 +20,10 @@ class ReadWriteLock:
     def __init__(self, session: LockSession, name: Text) -> None:
         self._session, self._name = session, name
 
-    def read(self, *, wait: Optional[float] = None) -> Held:
+    def read(self, *, wait: float | None = None) -> Held:
         return self._session.acquire(self._name, shared=True, wait=wait)
 
-    def write(self, *, wait: Optional[float] = None) -> Held:
+    def write(self, *, wait: float | None = None) -> Held:
         return self._session.acquire(self._name, wait=wait)
 
 
@@ -34,9 +33,10 @@ class Semaphore:
     def __init__(self, session: LockSession, name: Text, limit: int) -> None:
         self._session, self._name, self._limit = session, name, limit
 
-    def acquire(self, permits: int = 1, *, wait: Optional[float] = None) -> Held:
-        return self._session.acquire_permits(self._name, limit=self._limit, permits=permits,
-                                             wait=wait)
+    def acquire(self, permits: int = 1, *, wait: float | None = None) -> Held:
+        return self._session.acquire_permits(
+            self._name, limit=self._limit, permits=permits, wait=wait
+        )
 
 
 class Election(Fencing):
@@ -45,9 +45,9 @@ class Election(Fencing):
 
     def __init__(self, session: LockSession, name: Text) -> None:
         self._session, self._name = session, name
-        self._held: Optional[Held] = None
+        self._held: Held | None = None
 
-    def campaign(self, *, wait: Optional[float] = None) -> int:
+    def campaign(self, *, wait: float | None = None) -> int:
         """Waits to be elected and returns the term. A leader that calls it again keeps its term."""
         before = self._held
         if before is not None:
@@ -58,7 +58,7 @@ class Election(Fencing):
         return self._held.token
 
     @property
-    def term(self) -> Optional[int]:
+    def term(self) -> int | None:
         """The term, which increases with each leader; None if this candidate is not the leader."""
         held = self._held
         return None if held is None or held.lost else held.token
@@ -72,7 +72,7 @@ class Election(Fencing):
         self._elected().check()
 
     @property
-    def fence(self) -> Tuple[Text, int, int]:
+    def fence(self) -> tuple[Text, int, int]:
         """Returns the lock, token and domain. Raises LeaseLost if this candidate was not
         elected."""
         return self._elected().fence
@@ -87,7 +87,7 @@ class Election(Fencing):
             held, self._held = self._held, None
             held.release()
 
-    def leader(self) -> Optional[Tuple[str, int]]:
+    def leader(self) -> tuple[str, int] | None:
         """Returns (owner, term) of the current leader, or None."""
         try:
             holders = self._session.info(self._name)["holders"]
@@ -118,7 +118,7 @@ class Barrier:
         self._key = to_bytes(name) + b"/arrived"
         self._arrival = 0  # the count at the arrival of this party; 0: it is not waiting
 
-    def wait(self, timeout: Optional[float] = None) -> int:
+    def wait(self, timeout: float | None = None) -> int:
         """Waits for the other parties, and returns this party's position in the round, from 0.
         Raises TimedOut if they do not arrive. After an error, this party still counts as arrived,
         and the next call continues the wait."""

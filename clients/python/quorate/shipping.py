@@ -3,6 +3,7 @@
 
 Unlike pickled code, source does not depend on the Python version, and tracebacks can show it.
 """
+
 from __future__ import annotations
 
 import ast
@@ -21,7 +22,8 @@ import pickletools
 import re
 import sys
 import types
-from typing import Any, Dict, Iterator, List, Mapping, Set, Tuple, Union
+from typing import Any, Union
+from collections.abc import Iterator, Mapping
 
 Definition = Union[ast.FunctionDef, ast.Lambda]
 
@@ -48,7 +50,7 @@ def _step_load(name, *lines):
 """
 
 
-def source_of(function: Any) -> Tuple[str, str]:
+def source_of(function: Any) -> tuple[str, str]:
     """Returns an expression that evaluates to a copy of the function, in a module with LOADER, and
     a fingerprint of its code and its values. Checkpoints store the fingerprint, so it must not
     depend on the version of Python, nor on the function's name, layout or place."""
@@ -61,18 +63,20 @@ def source_of(function: Any) -> Tuple[str, str]:
     return source, hashlib.sha256(contents.encode()).hexdigest()[:12]
 
 
-def _canonical(value: Any, parents: Tuple[int, ...] = ()) -> str:
+def _canonical(value: Any, parents: tuple[int, ...] = ()) -> str:
     """Returns a text for a value or a syntax tree. Unlike those of pickle and ast.dump(), it is the
     same in every process and version of Python."""
-    def each(items: Any) -> List[str]:
+
+    def each(items: Any) -> list[str]:
         return [_canonical(one, (*parents, id(value))) for one in items]
 
     if value is None or value is ... or type(value) in (str, bytes, int, bool, float, complex):
         return ascii(value)
     if id(value) in parents:
         return "cycle"
-    if (isinstance(value, (types.MethodType, types.BuiltinMethodType))
-            and not isinstance(value.__self__, (type(None), types.ModuleType))):
+    if isinstance(value, (types.MethodType, types.BuiltinMethodType)) and not isinstance(
+        value.__self__, (type(None), types.ModuleType)
+    ):
         parts = [value.__name__, *each([value.__self__])]  # such as the search() of a pattern
     elif isinstance(value, (type, types.FunctionType, types.BuiltinFunctionType, types.ModuleType)):
         # In some versions, a function such as os.path.normpath has the name of its C version.
@@ -98,7 +102,7 @@ def _canonical(value: Any, parents: Tuple[int, ...] = ()) -> str:
     return f"({','.join(parts)})"
 
 
-def _fields_of(node: ast.AST) -> Iterator[Tuple[str, Any]]:
+def _fields_of(node: ast.AST) -> Iterator[tuple[str, Any]]:
     """Later versions add fields that are empty, and some add empty texts to an f-string."""
     for name, value in ast.iter_fields(node):
         if isinstance(node, ast.JoinedStr):
@@ -114,18 +118,28 @@ def _codes(code: types.CodeType) -> Iterator[types.CodeType]:
             yield from _codes(constant)
 
 
-def _globals_of(code: types.CodeType) -> List[str]:
-    return [one.argval for each in _codes(code) for one in dis.get_instructions(each)
-            if one.opname in ("LOAD_GLOBAL", "LOAD_NAME")]
+def _globals_of(code: types.CodeType) -> list[str]:
+    return [
+        one.argval
+        for each in _codes(code)
+        for one in dis.get_instructions(each)
+        if one.opname in ("LOAD_GLOBAL", "LOAD_NAME")
+    ]
 
 
-def _mark_of(code: types.CodeType) -> Tuple[Any, ...]:
+def _mark_of(code: types.CodeType) -> tuple[Any, ...]:
     """Returns a fingerprint of a lambda that does not depend on the scope it was compiled in."""
     codes = list(_codes(code))
-    return (code.co_varnames[:code.co_argcount],
-            {name for each in codes for name in each.co_names + each.co_freevars},
-            {repr(one) for each in codes for one in each.co_consts
-             if not isinstance(one, types.CodeType) and "<locals>" not in repr(one)})
+    return (
+        code.co_varnames[: code.co_argcount],
+        {name for each in codes for name in each.co_names + each.co_freevars},
+        {
+            repr(one)
+            for each in codes
+            for one in each.co_consts
+            if not isinstance(one, types.CodeType) and "<locals>" not in repr(one)
+        },
+    )
 
 
 def _compiled(node: Definition) -> types.CodeType:
@@ -137,7 +151,7 @@ def _definition_of(function: types.FunctionType) -> Definition:
     evaluated in another scope."""
     code = function.__code__
     tree = ast.parse("".join(linecache.getlines(code.co_filename, function.__globals__)))
-    found: Dict[str, Definition] = {}
+    found: dict[str, Definition] = {}
     for node in ast.walk(tree):
         if not isinstance(node, (ast.FunctionDef, ast.Lambda)):
             continue
@@ -153,9 +167,14 @@ def _definition_of(function: types.FunctionType) -> Definition:
     if len(nodes) > 1:
         nodes = [node for node in nodes if _mark_of(_compiled(node)) == _mark_of(code)]
     if len(nodes) != 1:
-        raise ValueError(f"{code.co_filename}:{code.co_firstlineno}: " + (
-            "the lambdas of this line cannot be told apart; give each its own line" if found
-            else f"the source of {code.co_name} is not available; define it in a file"))
+        raise ValueError(
+            f"{code.co_filename}:{code.co_firstlineno}: "
+            + (
+                "the lambdas of this line cannot be told apart; give each its own line"
+                if found
+                else f"the source of {code.co_name} is not available; define it in a file"
+            )
+        )
     return nodes[0]
 
 
@@ -165,10 +184,10 @@ class Module:
     contents."""
 
     def __init__(self) -> None:
-        self.lines: List[str] = []
-        self.contents: Dict[str, Any] = {}  # the value of each name, or the code of a function
-        self._values: Dict[str, Any] = {}
-        self._homes: Set[str] = {"__main__"}
+        self.lines: list[str] = []
+        self.contents: dict[str, Any] = {}  # the value of each name, or the code of a function
+        self._values: dict[str, Any] = {}
+        self._homes: set[str] = {"__main__"}
 
     def add(self, name: str, function: Any) -> None:
         if isinstance(function, types.FunctionType):
@@ -178,27 +197,40 @@ class Module:
     def _bind(self, name: str, value: Any) -> None:
         if name in self._values:
             if self._values[name] is not value:
-                raise ValueError(f"the functions of a step use the name {name} for different "
-                                 "values; rename one of them")
+                raise ValueError(
+                    f"the functions of a step use the name {name} for different "
+                    "values; rename one of them"
+                )
             return
         self._values[name] = self.contents[name] = value
         if isinstance(value, types.ModuleType):
             self.lines.append(f"import {value.__name__} as {name}")
         elif isinstance(value, types.FunctionType) and (
-                value.__globals__.get("__name__") in self._homes or "<" in value.__qualname__):
+            value.__globals__.get("__name__") in self._homes or "<" in value.__qualname__
+        ):
             self._define(name, value)
         else:
             self.lines.append(f"{name} = {self._expression(name, value)}")
 
     def _define(self, name: str, function: types.FunctionType) -> None:
         node, code = _definition_of(function), function.__code__
-        if getattr(node, "decorator_list", None) or hasattr(function, "__wrapped__") or any(
+        if (
+            getattr(node, "decorator_list", None)
+            or hasattr(function, "__wrapped__")
+            or any(
                 isinstance(one, ast.Nonlocal) and set(one.names) & set(code.co_freevars)
-                for one in ast.walk(node)):
-            raise ValueError(f"{function.__name__} has a decorator or changes a nonlocal variable; "
-                             "call it from a module that the workers have")
-        used = {one: function.__globals__[one] for one in _globals_of(code)
-                if one in function.__globals__}
+                for one in ast.walk(node)
+            )
+        ):
+            raise ValueError(
+                f"{function.__name__} has a decorator or changes a nonlocal variable; "
+                "call it from a module that the workers have"
+            )
+        used = {
+            one: function.__globals__[one]
+            for one in _globals_of(code)
+            if one in function.__globals__
+        }
         cells = zip(code.co_freevars, function.__closure__ or ())
         used.update({one: cell.cell_contents for one, cell in cells})
         for one, value in used.items():
@@ -212,14 +244,15 @@ class Module:
             node.name, node.returns = name, None
         source = ("" if isinstance(node, ast.FunctionDef) else f"{name} = ") + ast.unparse(node)
         numbers = [one.lineno for one in ast.walk(node) if isinstance(one, ast.stmt)]
-        places = [(line, linecache.getline(code.co_filename, line))
-                  for line in numbers or [node.lineno]]
+        places = [
+            (line, linecache.getline(code.co_filename, line)) for line in numbers or [node.lineno]
+        ]
         self.lines.append(f"_step_define({source!r}, {code.co_filename!r}, {places!r})")
         for defaults in ("__defaults__", "__kwdefaults__"):
             if value := getattr(function, defaults):
                 self.lines.append(f"{name}.{defaults} = {self._expression(name, value)}")
 
-    def _import_parts(self, node: Definition, used: Dict[str, Any]) -> None:
+    def _import_parts(self, node: Definition, used: dict[str, Any]) -> None:
         """Imports the submodules that the function uses, because importing a package such as urllib
         does not import urllib.parse."""
         for part in ast.walk(node):
@@ -239,6 +272,8 @@ class Module:
             raise ValueError(f"the value of {name} cannot be copied into a job: {error}") from error
         for operation, argument, _ in pickletools.genops(pickled):
             if operation.name == "GLOBAL" and str(argument).split()[0] in self._homes:
-                raise ValueError(f"{name} needs {argument!s}, which cannot be copied into a job; "
-                                 "move it to a module that the workers have")
+                raise ValueError(
+                    f"{name} needs {argument!s}, which cannot be copied into a job; "
+                    "move it to a module that the workers have"
+                )
         return f"__import__('pickle').loads({pickled!r})"

@@ -5,7 +5,6 @@ A job is a graph of nodes, which is compiled to an SQL script. Consecutive Pytho
 into one SQL function. A node that calls Python and has several readers becomes a materialized view,
 so that it runs once for each row.
 """
-from __future__ import annotations
 
 import collections
 import datetime
@@ -20,8 +19,8 @@ import subprocess
 import sys
 import tempfile
 from dataclasses import dataclass, replace
-from typing import (IO, TYPE_CHECKING, Any, Callable, Dict, Iterable, List, Mapping,
-                    MutableMapping, Optional, Protocol, Sequence, Set, Tuple, TypedDict, Union)
+from typing import IO, TYPE_CHECKING, Any, Protocol, TypedDict, Union
+from collections.abc import Callable, Iterable, Mapping, MutableMapping, Sequence
 
 from .jobs import JobFailed, SubmittedJob, listed_names
 from .keys import Options
@@ -29,26 +28,56 @@ from .nodes import Nodes
 from .shipping import LOADER, source_of
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing import Unpack
 
-__all__ = ["Aggregate", "Context", "Job", "JobFailed", "KeyedStream", "Stream", "SubmittedJob",
-           "Window", "apply", "avg", "count", "hop", "max", "min", "session", "sum", "tumble"]
+__all__ = [
+    "Aggregate",
+    "Context",
+    "Job",
+    "JobFailed",
+    "KeyedStream",
+    "Stream",
+    "SubmittedJob",
+    "Window",
+    "apply",
+    "avg",
+    "count",
+    "hop",
+    "max",
+    "min",
+    "session",
+    "sum",
+    "tumble",
+]
 
-Row = Dict[str, Any]
+Row = dict[str, Any]
 Kind = Union[type, str]  # a Python type, or the name of an SQL type
 Columns = Mapping[str, Kind]
 Length = Union[float, datetime.timedelta]  # a number is seconds
 
-_TYPES = {str: "VARCHAR", int: "BIGINT", float: "DOUBLE", bool: "BOOLEAN", bytes: "BLOB",
-          datetime.datetime: "TIMESTAMP", datetime.date: "DATE"}
+_TYPES = {
+    str: "VARCHAR",
+    int: "BIGINT",
+    float: "DOUBLE",
+    bool: "BOOLEAN",
+    bytes: "BLOB",
+    datetime.datetime: "TIMESTAMP",
+    datetime.date: "DATE",
+}
 # Steps carry the event time beside the row, so that a function need not return it.
 _TIME = '"_time"'
 _NO_ROW = "if row is None: raise TypeError('map() needs a row, and got None')"
-_STEPS = {"map": ["row = {}(row)", _NO_ROW], "filter": ["if not {}(row): {skip}"],
-          "flat_map": ["for row in {}(row):"], "key": ["row = dict(row, key={}(row))"],
-          "text_key": ["row = dict(row, key=_step_key({}(row)))"]}
+_STEPS = {
+    "map": ["row = {}(row)", _NO_ROW],
+    "filter": ["if not {}(row): {skip}"],
+    "flat_map": ["for row in {}(row):"],
+    "key": ["row = dict(row, key={}(row))"],
+    "text_key": ["row = dict(row, key=_step_key({}(row)))"],
+}
 # Helpers for the generated code. A step may modify its row, so each step gets its own copy.
-_HELPERS = LOADER + """\
+_HELPERS = (
+    LOADER
+    + """\
 import datetime as _step_times
 def _step_reduce(function, rows):
     import functools
@@ -77,6 +106,7 @@ def _step_key(key):
     kind = '"JSON"' if isinstance(key, (tuple, list, dict)) else kind
     raise TypeError(f"the key {key!r} is no str; write key_by(function, kind={kind})")
 """
+)
 
 
 def _quoted(name: str) -> str:
@@ -95,7 +125,7 @@ def _type_of(kind: Kind) -> str:
     return _TYPES[kind]
 
 
-def _typed(columns: Columns) -> Dict[str, str]:
+def _typed(columns: Columns) -> dict[str, str]:
     if not columns or "_time" in columns:
         raise ValueError("a stream must have columns, and none of the name _time")
     return {name: _type_of(kind) for name, kind in columns.items()}
@@ -110,10 +140,15 @@ def _packed(columns: Iterable[str]) -> str:
 
 
 def _with(options: Mapping[str, Any]) -> str:
-    texts = {name: str(value).lower() if isinstance(value, bool) else str(value)
-             for name, value in options.items()}
-    return "WITH (" + ", ".join(name + " = '" + text.replace("'", "''") + "'"
-                                for name, text in texts.items()) + ")"
+    texts = {
+        name: str(value).lower() if isinstance(value, bool) else str(value)
+        for name, value in options.items()
+    }
+    return (
+        "WITH ("
+        + ", ".join(name + " = '" + text.replace("'", "''") + "'" for name, text in texts.items())
+        + ")"
+    )
 
 
 def _seconds(length: Length) -> float:
@@ -128,8 +163,9 @@ def _interval(length: Length) -> str:
 @dataclass(frozen=True)
 class Window:
     """Made by tumble(), hop() or session()."""
+
     function: str
-    lengths: Tuple[Length, ...]
+    lengths: tuple[Length, ...]
 
 
 def tumble(size: Length) -> Window:
@@ -149,9 +185,10 @@ def session(gap: Length) -> Window:
 @dataclass(frozen=True)
 class Aggregate:
     """Made by count(), sum(), avg(), min(), max() or apply()."""
-    function: Union[str, Callable[[List[Row]], Any]]
-    column: Optional[str] = None
-    kind: Optional[str] = None  # None: the type of the column
+
+    function: str | Callable[[list[Row]], Any]
+    column: str | None = None
+    kind: str | None = None  # None: the type of the column
 
 
 def count() -> Aggregate:
@@ -174,7 +211,7 @@ def max(column: str) -> Aggregate:
     return Aggregate("max", column)
 
 
-def apply(function: Callable[[List[Row]], Any], returns: Kind) -> Aggregate:
+def apply(function: Callable[[list[Row]], Any], returns: Kind) -> Aggregate:
     """Aggregates with a function that gets all rows of a group, in event-time order. The job keeps
     these rows until their window closes, whereas the other aggregates keep only a number."""
     return Aggregate(function, kind=_type_of(returns))
@@ -182,6 +219,7 @@ def apply(function: Callable[[List[Row]], Any], returns: Kind) -> Aggregate:
 
 class Context(Protocol):
     """The last argument of the functions of KeyedStream.process(), valid during the call."""
+
     key: Any  # the value of the key column, or a dict if there are several
     state: MutableMapping[Any, Any]  # the state of the key; names and values must be picklable
     time: datetime.datetime  # the event time of the row or timer
@@ -197,6 +235,7 @@ class Context(Protocol):
 @dataclass(frozen=True)
 class _Code:
     """A copy of a user's function, and the step that calls it."""
+
     step: str  # map, filter, and so on
     source: str
     label: str  # names the step in errors and in the status: "map parse (sales.py:12)"
@@ -220,31 +259,34 @@ def _code_of(step: str, function: Any) -> _Code:
 @dataclass(frozen=True, eq=False)
 class _Node:
     """Rows that the script computes: by a Python step over its only input, or by a query."""
+
     number: int  # unique in the job, and independent of the nodes that are added later
     columns: Mapping[str, str]
     has_time: bool
-    inputs: Tuple[_Node, ...] = ()
-    code: Optional[_Code] = None
+    inputs: tuple[_Node, ...] = ()
+    code: _Code | None = None
     query: Callable[..., str] = str  # gets the names of the inputs
-    needs: Tuple[str, ...] = ()  # the statements that create its table or its functions
+    needs: tuple[str, ...] = ()  # the statements that create its table or its functions
     concurrency: int = 1  # how many calls of `code` may run at once
-    ordered_by: Tuple[str, ...] = ()  # the calls for equal values of these columns run in order
-    name: Optional[str] = None  # the name of its view, by which the engine finds its state
+    ordered_by: tuple[str, ...] = ()  # the calls for equal values of these columns run in order
+    name: str | None = None  # the name of its view, by which the engine finds its state
 
     def calls_python(self) -> bool:
-        return (self.code is not None
-                or any(one.startswith("CREATE FUNCTION") for one in self.needs)
-                or any(one.calls_python() for one in self.inputs))
+        return (
+            self.code is not None
+            or any(one.startswith("CREATE FUNCTION") for one in self.needs)
+            or any(one.calls_python() for one in self.inputs)
+        )
 
 
 class _Script:
     """Writes the statements that compute some nodes."""
 
     def __init__(self, job: Job, results: Iterable[_Node]) -> None:
-        self.statements: List[str] = []
+        self.statements: list[str] = []
         self._job = job
-        self._names: Dict[_Node, str] = {}
-        self._readers: Dict[_Node, int] = collections.Counter()
+        self._names: dict[_Node, str] = {}
+        self._readers: dict[_Node, int] = collections.Counter()
         for node in results:
             self._count(node)
 
@@ -259,8 +301,11 @@ class _Script:
     def _view(self, node: _Node) -> str:
         if node not in self._names:
             query = self._steps(node) if node.code else node.query(*map(self._view, node.inputs))
-            is_shared = (self._readers[node] > 1 and node.calls_python()
-                         and node not in self._job._keeps_failures)
+            is_shared = (
+                self._readers[node] > 1
+                and node.calls_python()
+                and node not in self._job._keeps_failures
+            )
             kind = "MATERIALIZED VIEW" if is_shared else "VIEW"
             self._names[node] = _quoted(node.name) if node.name else f"step_{node.number}"
             self.statements += [*node.needs, f"CREATE {kind} {self._names[node]} AS {query};"]
@@ -273,8 +318,12 @@ class _Script:
         """Returns a query that runs this step, and those before it that nothing else reads, in one
         call of Python."""
         steps, given = [last], last.inputs[0]
-        while (given.code is not None and self._readers[given] == 1 and self._may_fuse(last)
-               and self._may_fuse(given)):
+        while (
+            given.code is not None
+            and self._readers[given] == 1
+            and self._may_fuse(last)
+            and self._may_fuse(given)
+        ):
             steps.insert(0, given)
             given = given.inputs[0]
         table, codes = self._view(given), [step.code for step in steps if step.code]
@@ -282,7 +331,7 @@ class _Script:
         name, time = f"_step_{last.number}", f", {_TIME}" if last.has_time else ""
         parameters, arguments = f"given STRUCT({_declared(given.columns)})", _packed(given.columns)
         result = f"STRUCT({_declared(last.columns)}){'[]' if is_list else ''}"
-        options: Dict[str, Any] = {"concurrency": last.concurrency} if last.concurrency > 1 else {}
+        options: dict[str, Any] = {"concurrency": last.concurrency} if last.concurrency > 1 else {}
         if last.concurrency > 1 and last.ordered_by:
             kind, key = _key_of(given.columns, last.ordered_by)
             parameters, arguments = f"{parameters}, row_key {kind}", f"{arguments}, {key}"
@@ -290,68 +339,84 @@ class _Script:
         call = f"{name}({arguments})"
         if last in self._job._keeps_failures:
             result, options["on_error"] = f"STRUCT(value {result}, error VARCHAR)", "return"
-        self.statements.append(self._job._function(
-            name, f"({parameters}) RETURNS {result}", _body_of(steps, is_list), codes, **options))
+        self.statements.append(
+            self._job._function(
+                name, f"({parameters}) RETURNS {result}", _body_of(steps, is_list), codes, **options
+            )
+        )
         if last in self._job._keeps_failures:
             calls = f"step_{last.number}_calls"
-            self.statements.append(f"CREATE MATERIALIZED VIEW {calls} AS "
-                                   f"SELECT *, {call} AS _outcome FROM {table};")
+            self.statements.append(
+                f"CREATE MATERIALIZED VIEW {calls} AS SELECT *, {call} AS _outcome FROM {table};"
+            )
             table, call = calls, "(_outcome).value"
         return _rows_of(f"unnest({call})" if is_list else call, last.columns, time, table)
 
 
-def _body_of(steps: Sequence[_Node], is_list: bool) -> List[str]:
+def _body_of(steps: Sequence[_Node], is_list: bool) -> list[str]:
     """Returns the lines of a function that passes its argument `row` through these steps."""
     body, depth = [], 0
     for number, node in enumerate(steps):
         step = node.code.step if node.code else ""
-        body += ["    " * depth + line.format(f"_call_{number}",
-                                              skip="continue" if depth else "return")
-                 for line in _STEPS[step]]
+        body += [
+            "    " * depth + line.format(f"_call_{number}", skip="continue" if depth else "return")
+            for line in _STEPS[step]
+        ]
         depth += step == "flat_map"
         if step in ("map", "flat_map") and number + 1 < len(steps):
             # An omitted column is None in the next step, as it is if the steps are not fused.
             # If the row has an unknown key, that would hide a misspelt column.
             empty = dict.fromkeys(node.columns)
-            body += ["    " * depth + line for line in (
-                "row = _step_copy(row)",
-                f"if isinstance(row, dict) and len(row) < {len(empty)} "
-                f"and row.keys() < {empty!r}.keys():",
-                f"    row = dict({empty!r}, **row)")]
+            body += [
+                "    " * depth + line
+                for line in (
+                    "row = _step_copy(row)",
+                    f"if isinstance(row, dict) and len(row) < {len(empty)} "
+                    f"and row.keys() < {empty!r}.keys():",
+                    f"    row = dict({empty!r}, **row)",
+                )
+            ]
     return [*body, "    " * depth + ("yield dict.copy(row)" if is_list else "return row")]
 
 
 def _rows_of(struct: str, columns: Iterable[str], time: str, table: str) -> str:
     """Returns a query for the fields of `struct`, without the rows for which it is NULL."""
     values = ", ".join(f"_made.{_quoted(name)} AS {_quoted(name)}" for name in columns)
-    return (f"SELECT {values}{time} FROM (SELECT {struct} AS _made{time} FROM {table}) "
-            "WHERE _made IS NOT NULL")
+    return (
+        f"SELECT {values}{time} FROM (SELECT {struct} AS _made{time} FROM {table}) "
+        "WHERE _made IS NOT NULL"
+    )
 
 
-def _key_of(columns: Mapping[str, str], keys: Sequence[str]) -> Tuple[str, str]:
+def _key_of(columns: Mapping[str, str], keys: Sequence[str]) -> tuple[str, str]:
     """Returns the SQL type and the expression of one value that holds these key columns."""
     if len(keys) == 1:
         return columns[keys[0]], _quoted(keys[0])
     return f"STRUCT({_declared({key: columns[key] for key in keys})})", _packed(keys)
 
 
-def _engine_beside(program: str) -> Optional[str]:
+def _engine_beside(program: str) -> str | None:
     found = shutil.which(program)
     beside = os.path.dirname(os.path.realpath(found)) if found else None
     return shutil.which("quorate-stream", path=beside) or shutil.which("quorate-stream")
 
 
-def _check(engine: str, inputs: List[Tuple[str, bytes]], runner: Optional[str]) -> None:
+def _check(engine: str, inputs: list[tuple[str, bytes]], runner: str | None) -> None:
     sized = [word for name, text in inputs for word in (name, str(len(text)))]
     words = ["check-flink", *sized, runner] if runner else ["check-scripts", *sized]
-    done = subprocess.run([engine, *words], input=b"".join([text for _, text in inputs]),
-                          capture_output=True, check=False)
+    done = subprocess.run(
+        [engine, *words],
+        input=b"".join([text for _, text in inputs]),
+        capture_output=True,
+        check=False,
+    )
     if done.returncode == 1:
         raise JobFailed(done.stderr.decode(errors="replace").strip())
 
 
 class RunOptions(TypedDict, total=False):
     """The rarer options of Job.run()."""
+
     drop_state: Sequence[str]  # the steps and sources that may lose their state
     keep_state: Sequence[str]  # the steps whose key or fixed table was only rewritten
     program: str  # the path of `quorate`
@@ -359,6 +424,7 @@ class RunOptions(TypedDict, total=False):
 
 class SubmitOptions(Options, total=False):
     """The options of Job.submit(), besides those of the connection."""
+
     interval: Length  # the time between checkpoints
     drop_state: Sequence[str]  # with `state_of`: the steps and sources that may lose their state
     keep_state: Sequence[str]  # with `state_of`: the steps whose key was only rewritten
@@ -375,11 +441,18 @@ class Job:
         self.name = name
         self._options = {"on_error": on_error, "timeout": timeout}
         self._numbers = itertools.count(1)
-        self._results: List[Tuple[_Node, str]] = []  # each with the SQL in front of its query
-        self._keeps_failures: Set[_Node] = set()  # the steps for which failures() was called
+        self._results: list[tuple[_Node, str]] = []  # each with the SQL in front of its query
+        self._keeps_failures: set[_Node] = set()  # the steps for which failures() was called
 
-    def source(self, name: str, columns: Columns, *, time: Optional[str] = None,
-               delay: Length = 0, **options: Any) -> Stream:
+    def source(
+        self,
+        name: str,
+        columns: Columns,
+        *,
+        time: str | None = None,
+        delay: Length = 0,
+        **options: Any,
+    ) -> Stream:
         """Declares a source. `time` is the event-time column, and `delay` is how late an event may
         arrive. The options are those of an SQL table, for example connector="kafka",
         brokers="db1:9092"."""
@@ -388,18 +461,30 @@ class Job:
             options["watermark"] = f"{_quoted(time)} - {_interval(delay)}"
         stamp = "" if time is None else f", {_quoted(time)} AS {_TIME}"
         plain = {one: re.split(r"(?i)\sAS\s*\(", kind)[0] for one, kind in typed.items()}
-        return Stream(self, _Node(
-            next(self._numbers), plain, time is not None,
-            query=lambda: f"SELECT *{stamp} FROM {_quoted(name)}",
-            needs=(f"CREATE TABLE {_quoted(name)} ({_declared(typed)}) {_with(options)};",)))
+        return Stream(
+            self,
+            _Node(
+                next(self._numbers),
+                plain,
+                time is not None,
+                query=lambda: f"SELECT *{stamp} FROM {_quoted(name)}",
+                needs=(f"CREATE TABLE {_quoted(name)} ({_declared(typed)}) {_with(options)};",),
+            ),
+        )
 
     def sql(self) -> str:
         """Returns the script, which `quorate stream` can explain, validate, run or submit."""
         return self._script(self._results)
 
-    def run(self, *, checkpoints: Union[str, os.PathLike[str], None] = None,
-            interval: Optional[Length] = None, parallel: int = 1, cluster: Optional[str] = None,
-            **options: Unpack[RunOptions]) -> None:
+    def run(
+        self,
+        *,
+        checkpoints: str | os.PathLike[str] | None = None,
+        interval: Length | None = None,
+        parallel: int = 1,
+        cluster: str | None = None,
+        **options: Unpack[RunOptions],
+    ) -> None:
         """Runs the job on this machine until its sources end, and raises JobFailed if it fails.
         `interval` is the time between checkpoints. `cluster` has the Redis addresses of the cluster
         with its keys and queues."""
@@ -407,17 +492,32 @@ class Job:
         keep_state = options.pop("keep_state", ())
         if options:
             raise TypeError(f"run() has no option {', '.join(options)}")
-        given = {"checkpoints": checkpoints, "parallel": parallel, "cluster": cluster,
-                 "drop-state": listed_names(drop_state) or None,
-                 "keep-state": listed_names(keep_state) or None,
-                 "interval": None if interval is None else round(_seconds(interval) * 1000)}
-        words = [str(word) for name, value in given.items() if value is not None
-                 for word in (f"--{name}", value)]
+        given = {
+            "checkpoints": checkpoints,
+            "parallel": parallel,
+            "cluster": cluster,
+            "drop-state": listed_names(drop_state) or None,
+            "keep-state": listed_names(keep_state) or None,
+            "interval": None if interval is None else round(_seconds(interval) * 1000),
+        }
+        words = [
+            str(word)
+            for name, value in given.items()
+            if value is not None
+            for word in (f"--{name}", value)
+        ]
         self._execute(self.sql(), program, words, None)
 
-    def submit(self, nodes: Nodes = None, *, pool: str = "default", parallel: int = 1,
-               state_of: Optional[str] = None, savepoint: Optional[int] = None,
-               **options: Unpack[SubmitOptions]) -> SubmittedJob:
+    def submit(
+        self,
+        nodes: Nodes = None,
+        *,
+        pool: str = "default",
+        parallel: int = 1,
+        state_of: str | None = None,
+        savepoint: int | None = None,
+        **options: Unpack[SubmitOptions],
+    ) -> SubmittedJob:
         """Submits the job to a cluster, whose workers must allow Python. It starts from the newest
         checkpoint or the given `savepoint` of the job `state_of`, if that is set. A job may replace
         itself in this way while it runs.
@@ -433,27 +533,40 @@ class Job:
         if check and (engine := _engine_beside(program)):
             facts = job._facts(state_of, savepoint, drop_state, keep_state)
             _check(engine, [(self.name, script.encode()), *facts], runner)
-        job.submit(script, parallel=parallel, state_of=state_of, savepoint=savepoint,
-                   drop_state=drop_state, keep_state=keep_state, runner=runner,
-                   interval=None if interval is None else _seconds(interval))
+        job.submit(
+            script,
+            parallel=parallel,
+            state_of=state_of,
+            savepoint=savepoint,
+            drop_state=drop_state,
+            keep_state=keep_state,
+            runner=runner,
+            interval=None if interval is None else _seconds(interval),
+        )
         return job
 
-    def _script(self, results: Sequence[Tuple[_Node, str]]) -> str:
+    def _script(self, results: Sequence[tuple[_Node, str]]) -> str:
         script = _Script(self, [node for node, _ in results])
         for node, head in results:
             query = script.select(node)
             script.statements.append(f"{head}{query};")
         return "\n".join(script.statements) + "\n"
 
-    def _execute(self, script: str, program: str, words: List[str],
-                 output: Optional[IO[bytes]]) -> None:
+    def _execute(
+        self, script: str, program: str, words: list[str], output: IO[bytes] | None
+    ) -> None:
         paths = os.pathsep.join(path for path in sys.path if path)  # the same modules as here
         with tempfile.TemporaryDirectory() as folder:
             path = pathlib.Path(folder, "job.sql")
             path.write_text(script, encoding="utf-8")
-            with subprocess.Popen([program, "stream", "run", "--python", sys.executable, *words,
-                                   str(path)], stdout=output, stderr=subprocess.PIPE, text=True,
-                                  errors="replace", env={**os.environ, "PYTHONPATH": paths}) as run:
+            with subprocess.Popen(
+                [program, "stream", "run", "--python", sys.executable, *words, str(path)],
+                stdout=output,
+                stderr=subprocess.PIPE,
+                text=True,
+                errors="replace",
+                env={**os.environ, "PYTHONPATH": paths},
+            ) as run:
                 last: collections.deque[str] = collections.deque(maxlen=100)
                 try:
                     for line in run.stderr or ():
@@ -465,30 +578,36 @@ class Job:
         if run.returncode != 0:
             raise JobFailed("".join(last).strip() or f"exit code {run.returncode}")
 
-    def _function(self, name: str, signature: str, body: List[str], codes: List[_Code],
-                  **options: Any) -> str:
+    def _function(
+        self, name: str, signature: str, body: list[str], codes: list[_Code], **options: Any
+    ) -> str:
         """Returns the statement that creates a function. `body` gets its arguments as `row` and
         `other`, and calls the codes as _call_0, _call_1 and so on."""
         calls = "".join(f"_call_{number} = {code.source}\n" for number, code in enumerate(codes))
         if codes[-1].step == "on_timer":
             calls += f"on_timer = _call_{len(codes) - 1}\n"
         lines = "".join(f"    {one}\n" for one in body)
-        source = (f"# fingerprints: {' '.join(code.fingerprint for code in codes)}\n"
-                  f"{_HELPERS}{calls}def {name}(row, other=None):\n{lines}")
+        source = (
+            f"# fingerprints: {' '.join(code.fingerprint for code in codes)}\n"
+            f"{_HELPERS}{calls}def {name}(row, other=None):\n{lines}"
+        )
         quote = "$python$"
         while quote in source:
             quote = quote[:-1] + "_$"
         options = {**self._options, **options, "step": ", ".join(code.label for code in codes)}
-        return (f"CREATE FUNCTION {name}{signature} LANGUAGE python {_with(options)} "
-                f"AS {quote}\n{source}{quote};")
+        return (
+            f"CREATE FUNCTION {name}{signature} LANGUAGE python {_with(options)} "
+            f"AS {quote}\n{source}{quote};"
+        )
 
 
 @dataclass(frozen=True)
 class Stream:
     """A stream of rows, each a dict with the same columns. Transformations return a new stream."""
+
     _job: Job
     _node: _Node
-    _keys: Tuple[str, ...] = ()  # the columns by which the rows were grouped
+    _keys: tuple[str, ...] = ()  # the columns by which the rows were grouped
 
     @property
     def columns(self) -> Mapping[str, str]:
@@ -499,14 +618,24 @@ class Stream:
     def has_time(self) -> bool:
         return self._node.has_time
 
-    def map(self, function: Callable[[Row], Row], columns: Optional[Columns] = None, *,
-            concurrency: int = 1) -> Stream:
+    def map(
+        self,
+        function: Callable[[Row], Row],
+        columns: Columns | None = None,
+        *,
+        concurrency: int = 1,
+    ) -> Stream:
         """Transforms each row. Pass `columns` if the result has different columns. `concurrency`
         is the number of threads that call the function; the results keep the order of the rows."""
         return self._then("map", function, columns, concurrency)
 
-    def flat_map(self, function: Callable[[Row], Iterable[Row]],
-                 columns: Optional[Columns] = None, *, concurrency: int = 1) -> Stream:
+    def flat_map(
+        self,
+        function: Callable[[Row], Iterable[Row]],
+        columns: Columns | None = None,
+        *,
+        concurrency: int = 1,
+    ) -> Stream:
         """Transforms each row into any number of rows."""
         return self._then("flat_map", function, columns, concurrency)
 
@@ -521,19 +650,28 @@ class Stream:
             raise ValueError("failures() adds the column error, which the step's input already has")
         self._job._keeps_failures.add(step)
         time = f", {_TIME}" if self.has_time else ""
-        return self._of(lambda name: f"SELECT {_listed(given)}, (_outcome).error AS error{time} "
-                        f"FROM {name}_calls WHERE (_outcome).error IS NOT NULL",
-                        {**given, "error": "VARCHAR"}, self.has_time)
+        return self._of(
+            lambda name: (
+                f"SELECT {_listed(given)}, (_outcome).error AS error{time} "
+                f"FROM {name}_calls WHERE (_outcome).error IS NOT NULL"
+            ),
+            {**given, "error": "VARCHAR"},
+            self.has_time,
+        )
 
-    def filter(self, condition: Union[Callable[[Row], Any], str]) -> Stream:
+    def filter(self, condition: Callable[[Row], Any] | str) -> Stream:
         """Keeps the rows for which a function is true. An SQL condition also works, and is much
         faster."""
         if not isinstance(condition, str):
             return self._then("filter", condition, None)
-        return replace(self._of(lambda rows: f"SELECT * FROM {rows} WHERE {condition}",
-                                self.columns, self.has_time), _keys=self._keys)
+        return replace(
+            self._of(
+                lambda rows: f"SELECT * FROM {rows} WHERE {condition}", self.columns, self.has_time
+            ),
+            _keys=self._keys,
+        )
 
-    def key_by(self, *keys: Union[str, Callable[[Row], Any]], kind: Kind = str) -> KeyedStream:
+    def key_by(self, *keys: str | Callable[[Row], Any], kind: Kind = str) -> KeyedStream:
         """Groups by columns, or by a function. The function's result has the type `kind`, and
         becomes the column "key". For a tuple, use kind="JSON"."""
         if len(keys) == 1 and not isinstance(keys[0], str):
@@ -550,17 +688,28 @@ class Stream:
         an event time if all of them have one."""
         for other in others:
             if other._job is not self._job or dict(other.columns) != dict(self.columns):
-                raise ValueError("a union needs streams of the same job with the columns "
-                                 f"{dict(self.columns)}, and got {dict(other.columns)}")
+                raise ValueError(
+                    "a union needs streams of the same job with the columns "
+                    f"{dict(self.columns)}, and got {dict(other.columns)}"
+                )
         has_time = all(one.has_time for one in (self, *others))
         values = _listed(self.columns) + (f", {_TIME}" if has_time else "")
         return self._of(
             lambda *tables: " UNION ALL ".join(f"SELECT {values} FROM {one}" for one in tables),
-            self.columns, has_time, others)
+            self.columns,
+            has_time,
+            others,
+        )
 
-    def join(self, other: Stream, on: Union[str, Sequence[str]], *,
-             within: Optional[Length] = None, suffix: str = "_right",
-             name: Optional[str] = None) -> Stream:
+    def join(
+        self,
+        other: Stream,
+        on: str | Sequence[str],
+        *,
+        within: Length | None = None,
+        suffix: str = "_right",
+        name: str | None = None,
+    ) -> Stream:
         """Yields a row for each pair whose columns `on` are equal, and whose event times are at
         most `within` apart. Without `within`, the job keeps all rows. If both streams have another
         column with the same name, the right one gets the suffix. The result has the event time of
@@ -572,8 +721,10 @@ class Stream:
         if within is not None:
             self._need_time("within")
             other._need_time("within")
-            conditions.append(f"r.{_TIME} BETWEEN l.{_TIME} - {_interval(within)} "
-                              f"AND l.{_TIME} + {_interval(within)}")
+            conditions.append(
+                f"r.{_TIME} BETWEEN l.{_TIME} - {_interval(within)} "
+                f"AND l.{_TIME} + {_interval(within)}"
+            )
         columns, values = dict(self.columns), [_listed(self.columns, "l.")]
         for column, kind in other.columns.items():
             if column not in keys:
@@ -583,24 +734,34 @@ class Stream:
                 columns[renamed] = kind
                 values.append(f"r.{_quoted(column)} AS {_quoted(renamed)}")
         values += [f"l.{_TIME}"] if self.has_time else []
-        return self._of(lambda left, right: f"SELECT {', '.join(values)} FROM {left} AS l JOIN "
-                        f"{right} AS r ON {' AND '.join(conditions)}", columns, self.has_time,
-                        [other])._named(name)
+        return self._of(
+            lambda left, right: (
+                f"SELECT {', '.join(values)} FROM {left} AS l JOIN "
+                f"{right} AS r ON {' AND '.join(conditions)}"
+            ),
+            columns,
+            self.has_time,
+            [other],
+        )._named(name)
 
     def sink(self, name: str, **options: Any) -> None:
         """Writes the rows to a table with these options, for example connector="keys". In keys,
         hashes and sorted sets, the result of an aggregate is named by its keys."""
         is_named = options.get("connector") in ("keys", "hash", "sorted_set")
         key = f", PRIMARY KEY ({_listed(self._keys)})" if is_named and self._keys else ""
-        self._job._results.append((
-            self._node, f"CREATE TABLE {_quoted(name)} ({_declared(self.columns)}{key}) "
-                        f"{_with(options)};\nINSERT INTO {_quoted(name)} "))
+        self._job._results.append(
+            (
+                self._node,
+                f"CREATE TABLE {_quoted(name)} ({_declared(self.columns)}{key}) "
+                f"{_with(options)};\nINSERT INTO {_quoted(name)} ",
+            )
+        )
 
     def print(self) -> None:
         """Writes the rows to standard output when the job runs on this machine."""
         self._job._results.append((self._node, ""))
 
-    def collect(self, *, program: str = "quorate") -> List[Row]:
+    def collect(self, *, program: str = "quorate") -> list[Row]:
         """Runs only this stream, on this machine, and returns its rows as decoded JSON: times,
         dates and bytes are strings."""
         with tempfile.TemporaryFile() as output:
@@ -608,23 +769,41 @@ class Stream:
             output.seek(0)
             return [json.loads(line) for line in output]
 
-    def _then(self, step: str, function: Callable[[Row], Any], columns: Optional[Columns],
-              concurrency: int = 1, ordered_by: Tuple[str, ...] = ()) -> Stream:
+    def _then(
+        self,
+        step: str,
+        function: Callable[[Row], Any],
+        columns: Columns | None,
+        concurrency: int = 1,
+        ordered_by: tuple[str, ...] = (),
+    ) -> Stream:
         if not isinstance(concurrency, int) or concurrency < 1:
             raise ValueError(f"concurrency must be a positive int, not {concurrency!r}")
-        node = _Node(next(self._job._numbers), self.columns if columns is None else _typed(columns),
-                     self.has_time, (self._node,), _code_of(step, function),
-                     concurrency=concurrency, ordered_by=ordered_by)
+        node = _Node(
+            next(self._job._numbers),
+            self.columns if columns is None else _typed(columns),
+            self.has_time,
+            (self._node,),
+            _code_of(step, function),
+            concurrency=concurrency,
+            ordered_by=ordered_by,
+        )
         has_keys = step != "flat_map" and all(key in node.columns for key in self._keys)
         return Stream(self._job, node, self._keys if has_keys else ())
 
-    def _of(self, query: Callable[..., str], columns: Mapping[str, str], has_time: bool,
-            others: Iterable[Stream] = ()) -> Stream:
+    def _of(
+        self,
+        query: Callable[..., str],
+        columns: Mapping[str, str],
+        has_time: bool,
+        others: Iterable[Stream] = (),
+    ) -> Stream:
         inputs = tuple(one._node for one in (self, *others))
-        return Stream(self._job,
-                      _Node(next(self._job._numbers), columns, has_time, inputs, query=query))
+        return Stream(
+            self._job, _Node(next(self._job._numbers), columns, has_time, inputs, query=query)
+        )
 
-    def _named(self, name: Optional[str]) -> Stream:
+    def _named(self, name: str | None) -> Stream:
         if name is not None and not re.fullmatch(r"(?!step_\d)[A-Za-z_]\w*", name):
             raise ValueError(f"the name of a step must be an identifier, and not step_N: {name!r}")
         return replace(self, _node=replace(self._node, name=name))
@@ -642,9 +821,10 @@ class Stream:
 @dataclass(frozen=True)
 class KeyedStream:
     """Groups of rows."""
+
     _rows: Stream
-    _keys: Tuple[str, ...]
-    _window: Optional[Window] = None
+    _keys: tuple[str, ...]
+    _window: Window | None = None
 
     def window(self, window: Window) -> KeyedStream:
         self._rows._need_time("a window")
@@ -652,21 +832,36 @@ class KeyedStream:
             raise ValueError("sessions need a key: call key_by() before")
         return replace(self, _window=window)
 
-    def map(self, function: Callable[[Row], Row], columns: Optional[Columns] = None, *,
-            concurrency: int = 1) -> Stream:
+    def map(
+        self,
+        function: Callable[[Row], Row],
+        columns: Columns | None = None,
+        *,
+        concurrency: int = 1,
+    ) -> Stream:
         """Like Stream.map(), but the calls for one key run one after the other."""
         return self._single_rows("map")._then("map", function, columns, concurrency, self._keys)
 
-    def flat_map(self, function: Callable[[Row], Iterable[Row]],
-                 columns: Optional[Columns] = None, *, concurrency: int = 1) -> Stream:
+    def flat_map(
+        self,
+        function: Callable[[Row], Iterable[Row]],
+        columns: Columns | None = None,
+        *,
+        concurrency: int = 1,
+    ) -> Stream:
         """Like Stream.flat_map(), but the calls for one key run one after the other."""
-        return self._single_rows("flat_map")._then("flat_map", function, columns, concurrency,
-                                                   self._keys)
+        return self._single_rows("flat_map")._then(
+            "flat_map", function, columns, concurrency, self._keys
+        )
 
-    def process(self, function: Callable[[Row, Context], Optional[Iterable[Row]]],
-                columns: Optional[Columns] = None, *,
-                on_timer: Optional[Callable[[Context], Optional[Iterable[Row]]]] = None,
-                name: Optional[str] = None) -> Stream:
+    def process(
+        self,
+        function: Callable[[Row, Context], Iterable[Row] | None],
+        columns: Columns | None = None,
+        *,
+        on_timer: Callable[[Context], Iterable[Row] | None] | None = None,
+        name: str | None = None,
+    ) -> Stream:
         """Calls the function for each row in event-time order, with the state and the timers of
         its key. Both functions yield or return any number of rows. `name` identifies the step's
         state when the job is edited."""
@@ -678,19 +873,23 @@ class KeyedStream:
         made = rows.columns if columns is None else _typed(columns)
         step, (kind, key) = f"_step_{next(rows._job._numbers)}", _key_of(rows.columns, self._keys)
         definition = rows._job._function(
-            step, f"(row_time TIMESTAMP, row_key {kind}, given STRUCT({_declared(rows.columns)})) "
-            f"RETURNS STRUCT({_declared(made)})[]", ["return _call_0(row, other)"], codes,
-            keyed=True)
+            step,
+            f"(row_time TIMESTAMP, row_key {kind}, given STRUCT({_declared(rows.columns)})) "
+            f"RETURNS STRUCT({_declared(made)})[]",
+            ["return _call_0(row, other)"],
+            codes,
+            keyed=True,
+        )
         call = f"unnest({step}({_TIME}, {key}, {_packed(rows.columns)}))"
         result = rows._of(lambda table: _rows_of(call, made, f", {_TIME}", table), made, True)
         return Stream(rows._job, replace(result._node, needs=(definition,)))._named(name)
 
-    def aggregate(self, **aggregates: Union[Aggregate, str]) -> Stream:
+    def aggregate(self, **aggregates: Aggregate | str) -> Stream:
         """Yields a row for each group, with its keys, window_start, window_end and these columns.
         Without a window, the row of a key is updated as events arrive. name="..." names the step,
         as in process()."""
-        name: Optional[str] = None
-        needs: List[str] = []
+        name: str | None = None
+        needs: list[str] = []
         values = {}
         for column, one in aggregates.items():
             if isinstance(one, Aggregate):
@@ -701,10 +900,10 @@ class KeyedStream:
                 raise TypeError(f"{column} must be an aggregate such as count(), not {one!r}")
         return self._group(values, needs)._named(name)
 
-    def reduce(self, function: Callable[[Row, Row], Row], *, name: Optional[str] = None) -> Stream:
+    def reduce(self, function: Callable[[Row, Row], Row], *, name: str | None = None) -> Stream:
         """Yields a row for each group, by combining its rows pairwise in event-time order. The job
         keeps all rows of a group until its window closes, as for apply()."""
-        needs: List[str] = []
+        needs: list[str] = []
         kind = f"STRUCT({_declared(self._rows.columns)})"
         call = self._call(_code_of("reduce", function), "_step_reduce(_call_0, row)", kind, needs)
         groups = self._group({"_made": (call, kind)}, needs)._named(name)
@@ -712,9 +911,11 @@ class KeyedStream:
         del columns["_made"]
         values = ", ".join(
             _quoted(one) if one in groups.columns else f"_made.{_quoted(one)} AS {_quoted(one)}"
-            for one in columns)
-        reduced = groups._of(lambda rows: f"SELECT {values} FROM {rows} WHERE _made IS NOT NULL",
-                             columns, False)
+            for one in columns
+        )
+        reduced = groups._of(
+            lambda rows: f"SELECT {values} FROM {rows} WHERE _made IS NOT NULL", columns, False
+        )
         return replace(reduced, _keys=self._keys)
 
     def _single_rows(self, step: str) -> Stream:
@@ -722,7 +923,7 @@ class KeyedStream:
             raise ValueError(f"{step}() must follow key_by() with a key, and no window")
         return self._rows
 
-    def _group(self, aggregates: Mapping[str, Tuple[str, str]], needs: List[str]) -> Stream:
+    def _group(self, aggregates: Mapping[str, tuple[str, str]], needs: list[str]) -> Stream:
         """`aggregates` has an expression and a type for each column that is computed."""
         rows, window = self._rows, self._window
         columns = {key: rows.columns[key] for key in self._keys}
@@ -740,21 +941,27 @@ class KeyedStream:
                 raise ValueError(f"the result has a column {name} already")
             columns[name] = kind
             values.append(f"CAST({value} AS {kind}) AS {_quoted(name)}")
-        groups = rows._of(lambda table: f"SELECT {', '.join(values)} FROM {before}{table}{after}",
-                          columns, False)
+        groups = rows._of(
+            lambda table: f"SELECT {', '.join(values)} FROM {before}{table}{after}", columns, False
+        )
         return Stream(rows._job, replace(groups._node, needs=tuple(needs)), self._keys)
 
-    def _call(self, code: _Code, expression: str, kind: str, needs: List[str]) -> str:
+    def _call(self, code: _Code, expression: str, kind: str, needs: list[str]) -> str:
         """Adds a function over all rows of a group to `needs`, and returns its call."""
         rows = self._rows
         name = f"_step_{next(rows._job._numbers)}"
-        needs.append(rows._job._function(
-            name, f"(given STRUCT({_declared(rows.columns)})[]) RETURNS {kind}",
-            [f"return {expression}"], [code]))
+        needs.append(
+            rows._job._function(
+                name,
+                f"(given STRUCT({_declared(rows.columns)})[]) RETURNS {kind}",
+                [f"return {expression}"],
+                [code],
+            )
+        )
         order = f" ORDER BY {_TIME}" if rows.has_time else ""
         return f"{name}(list({_packed(rows.columns)}{order}))"
 
-    def _value_of(self, aggregate: Aggregate, needs: List[str]) -> Tuple[str, str]:
+    def _value_of(self, aggregate: Aggregate, needs: list[str]) -> tuple[str, str]:
         """Returns the SQL expression of an aggregate, and its type."""
         rows = self._rows
         if not isinstance(aggregate.function, str):

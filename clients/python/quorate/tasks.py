@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tasks: runs of tasks for the workers of a cluster. The asyncio version is aio/tasks.py."""
-from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any, Callable, Dict, Iterator, List, Optional, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable, Iterator
 
 from .calls import Call
 from .connected import Connected
@@ -14,7 +14,7 @@ from .types import Text, deadline_of
 from .work import BATCH, Plan, RunEnd, Runs, TaskResult, Work
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing import Unpack
 
 T = TypeVar("T")
 
@@ -27,19 +27,20 @@ class Run:
     def __init__(self, tasks: Tasks, name: Text, plan: Plan) -> None:
         self._tasks, self.name, self._plan = tasks, name, plan
 
-    def submit(self, *works: Work, last: bool = False) -> List[int]:
+    def submit(self, *works: Work, last: bool = False) -> list[int]:
         """Adds tasks, and returns their positions in the run. `last` seals the run, so that it ends
         when all its tasks have ended."""
-        places: List[int] = []
+        places: list[int] = []
         for begin in range(0, max(len(works), 1), BATCH):
-            part = works[begin:begin + BATCH]
-            call = self._tasks.calls.submit(self.name, part, last and begin + BATCH >= len(works),
-                                            self._plan)
+            part = works[begin : begin + BATCH]
+            call = self._tasks.calls.submit(
+                self.name, part, last and begin + BATCH >= len(works), self._plan
+            )
             first = self._tasks.ask(call)
             places += range(first, first + len(part))
         return places
 
-    def wait(self, timeout: Optional[float] = None) -> RunEnd:
+    def wait(self, timeout: float | None = None) -> RunEnd:
         """Waits for the end of the run. Raises TimedOut after `timeout` seconds."""
         deadline = deadline_of(timeout)
         while True:
@@ -54,7 +55,7 @@ class Run:
     def results(self, which: str = "all") -> Iterator[TaskResult]:
         """Yields the tasks in the order of their positions. `which` is failed, flaky, waiting,
         running, ended or all."""
-        after: Optional[int] = 0
+        after: int | None = 0
         while after is not None:
             page, after = self._tasks.ask(self._tasks.calls.results(self.name, which, after))
             yield from page
@@ -66,12 +67,13 @@ class Run:
         while not is_over:
             seen = after
             page, is_over = self._tasks.linger(
-                lambda: self._tasks.calls.ends(self.name, seen, _WAIT), _WAIT)
+                lambda: self._tasks.calls.ends(self.name, seen, _WAIT), _WAIT
+            )
             for result in page:
                 after = result.sequence
                 yield result
 
-    def info(self) -> Dict[str, Any]:
+    def info(self) -> dict[str, Any]:
         """Returns the state and counts. Raises NotFound if the run does not exist yet."""
         return self._tasks.ask(self._tasks.calls.info(self.name))
 
@@ -96,16 +98,17 @@ class Run:
 class Tasks(Connected):
     """The runs of a pool of workers. Connects as `Client` does, and threads may share it.
 
-        with quorate.Tasks(nodes) as tasks:
-            run = tasks.run("thumbnails")
-            run.submit(*(quorate.command("shrink", path) for path in paths), last=True)
-            print(run.wait().outcome)
-            for result in run.results():
-                print(result.name, result.verdict)
+    with quorate.Tasks(nodes) as tasks:
+        run = tasks.run("thumbnails")
+        run.submit(*(quorate.command("shrink", path) for path in paths), last=True)
+        print(run.wait().outcome)
+        for result in run.results():
+            print(result.name, result.verdict)
     """
 
-    def __init__(self, nodes: Nodes = None, *, pool: Text = "default",
-                 **options: Unpack[Options]) -> None:
+    def __init__(
+        self, nodes: Nodes = None, *, pool: Text = "default", **options: Unpack[Options]
+    ) -> None:
         super().__init__(nodes, options)
         self.calls = Runs(pool, self._keys)
 
@@ -114,8 +117,9 @@ class Tasks(Connected):
         with each submission."""
         return Run(self, name, plan)
 
-    def runs(self, prefix: Text = b"", *, which: str = "all",
-             limit: int = BATCH) -> List[Dict[str, Any]]:
+    def runs(
+        self, prefix: Text = b"", *, which: str = "all", limit: int = BATCH
+    ) -> list[dict[str, Any]]:
         """Returns the latest runs of the pool, newest first. `which` is running, failed, passed,
         cancelled or all."""
         return self.ask(self.calls.runs(prefix, which, limit))
@@ -124,7 +128,7 @@ class Tasks(Connected):
         """Gives the worker no more tasks; returns how many it still runs."""
         return self.ask(self.calls.drain(worker, undo))
 
-    def workers(self) -> List[Dict[str, Any]]:
+    def workers(self) -> list[dict[str, Any]]:
         return self.ask(self.calls.workers())
 
     def ask(self, call: Call[T]) -> T:
@@ -140,7 +144,7 @@ class Tasks(Connected):
             call.once = True
             try:
                 return self._transport.ask(call, wait + self._settings.timeout)
-            except (Unavailable, UnknownOutcome):
+            except Unavailable, UnknownOutcome:
                 if time.monotonic() > end:
                     raise
             time.sleep(0.05)

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 """The connection pool for threads. The asyncio version is aio/transport.py."""
-from __future__ import annotations
 
 import os
 import selectors
@@ -9,10 +8,22 @@ import ssl
 import threading
 import time
 import weakref
-from typing import Any, Iterator, List, Optional, Set, TypeVar
+from typing import Any, TypeVar
+from collections.abc import Iterator
 
-from .calls import (PROBE_INTERVAL, PROBE_TIMEOUT, PROBES_MAX, WATCH_SILENCE, Call, Retry,
-                    Lines, Lost, Settings, is_good, probe_of)
+from .calls import (
+    PROBE_INTERVAL,
+    PROBE_TIMEOUT,
+    PROBES_MAX,
+    WATCH_SILENCE,
+    Call,
+    Retry,
+    Lines,
+    Lost,
+    Settings,
+    is_good,
+    probe_of,
+)
 from .errors import Unauthenticated
 from .http import Answer, Reader
 from .nodes import Node, Route
@@ -28,6 +39,7 @@ _RECEIVE_BYTES = 64 << 10
 
 class Link:
     """A connection. It belongs to one thread until it is back in the pool."""
+
     __slots__ = ("node", "socket", "used")
 
     def __init__(self, node: Node, connected: socket.socket) -> None:
@@ -46,8 +58,8 @@ class Transport:
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._route = settings, Route(settings.nodes)
-        self._idle: List[Link] = []  # needs no lock: append() and pop() are atomic
-        self._waiting: Set[Link] = set()
+        self._idle: list[Link] = []  # needs no lock: append() and pop() are atomic
+        self._waiting: set[Link] = set()
         self._closed = False
         self.follows_leader = False  # for a client whose writes all go to one group
         _TRANSPORTS.add(self)
@@ -72,7 +84,7 @@ class Transport:
             except OSError:
                 pass  # it is closed already
 
-    def ask(self, call: Call[T], timeout: Optional[float] = None) -> T:
+    def ask(self, call: Call[T], timeout: float | None = None) -> T:
         """Returns the result. Raises the server's error, Unavailable or UnknownOutcome."""
         retry = Retry(call, self._settings, self._route, timeout)
         while True:
@@ -131,14 +143,15 @@ class Transport:
             lost.sent = lost.sent or sent
             raise
 
-    def _idle_link(self, node: Node) -> Optional[Link]:
+    def _idle_link(self, node: Node) -> Link | None:
         while self._idle:
             try:
                 link = self._idle.pop()
             except IndexError:
                 return None
-            if link.node == node and (time.monotonic() - link.used < _IDLE_TRUSTED
-                                      or not link.is_readable(0)):
+            if link.node == node and (
+                time.monotonic() - link.used < _IDLE_TRUSTED or not link.is_readable(0)
+            ):
                 return link
             link.socket.close()
         return None
@@ -179,7 +192,7 @@ class Transport:
             assert answer is not None
             is_clean = (answer.header("connection") or "").lower() != "close"
             return answer
-        except socket.timeout as error:
+        except TimeoutError as error:
             raise Lost(True, "the node did not respond in time", silent=True) from error
         except OSError as error:
             raise Lost(True, error) from error
@@ -204,14 +217,14 @@ class Transport:
             if silences == PROBES_MAX:
                 raise OSError("the node has given no sign of life for too long")
 
-    def _probe(self, node: Node) -> Optional[Answer]:
+    def _probe(self, node: Node) -> Answer | None:
         try:
             link = self._connect(node, PROBE_TIMEOUT)
             return self._exchange(link, probe_of(self._route), PROBE_TIMEOUT)
-        except (Lost, Unauthenticated):
+        except Lost, Unauthenticated:
             return None
 
-    def _note_leader(self, leader: Optional[str]) -> None:
+    def _note_leader(self, leader: str | None) -> None:
         """The search runs in the background, so that an unresponsive node delays no call."""
         if leader is not None and not self._closed and self._route.note_leader(leader):
             threading.Thread(target=self._find_leader, args=(leader,), daemon=True).start()
@@ -224,7 +237,7 @@ class Transport:
                 return
 
 
-_TRANSPORTS: "weakref.WeakSet[Transport]" = weakref.WeakSet()
+_TRANSPORTS: weakref.WeakSet[Transport] = weakref.WeakSet()
 
 
 def _after_fork() -> None:

@@ -1,13 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """The argument and result types of calls."""
-from __future__ import annotations
 
 import base64
 import numbers
 import time
 from dataclasses import dataclass, field
-from typing import (Any, Dict, Iterable, List, Mapping, Optional, Tuple, TypedDict, TypeVar, Union,
-                    cast)
+from typing import Any, TypedDict, TypeVar, Union, cast
+from collections.abc import Iterable, Mapping
 from urllib.parse import quote
 
 T = TypeVar("T")
@@ -33,7 +32,7 @@ def segment(name: Text, what: str) -> str:
     return quote(data, safe="")
 
 
-def put_bytes(record: Dict[str, Any], name: str, value: Text) -> Dict[str, Any]:
+def put_bytes(record: dict[str, Any], name: str, value: Text) -> dict[str, Any]:
     """Stores bytes as text if possible, and otherwise as base64. Long values always use base64,
     because JSON escapes could inflate them."""
     data = to_bytes(value)
@@ -46,15 +45,15 @@ def put_bytes(record: Dict[str, Any], name: str, value: Text) -> Dict[str, Any]:
     return record
 
 
-def take_bytes(record: Mapping[str, Any], name: str) -> Optional[bytes]:
-    text: Optional[str] = record.get(name)
+def take_bytes(record: Mapping[str, Any], name: str) -> bytes | None:
+    text: str | None = record.get(name)
     if text is not None:
         return text.encode()
-    encoded: Optional[str] = record.get(name + "_base64")
+    encoded: str | None = record.get(name + "_base64")
     return None if encoded is None else base64.b64decode(encoded)
 
 
-def many(values: Iterable[T], name: str) -> List[T]:
+def many(values: Iterable[T], name: str) -> list[T]:
     """Returns the values as a list. A single string is rejected, because it would be split into
     characters."""
     if isinstance(values, (str, bytes, bytearray, memoryview)):
@@ -88,7 +87,7 @@ def duration(value: float) -> str:
     return f"{milliseconds(value)}ms"
 
 
-def deadline_of(timeout: Optional[float]) -> Optional[float]:
+def deadline_of(timeout: float | None) -> float | None:
     return None if timeout is None else time.monotonic() + seconds(timeout)
 
 
@@ -96,7 +95,7 @@ class Fencing:
     """The base class of objects for fence=: a held lock, or an Election that was won."""
 
     @property
-    def fence(self) -> Tuple[Text, int, int]:
+    def fence(self) -> tuple[Text, int, int]:
         """Returns the name of the lock, its token and its domain."""
         raise NotImplementedError
 
@@ -106,41 +105,45 @@ class Fencing:
 
 
 # A fence can also be a tuple of a lock's name, its token and optionally its domain.
-Fence = Union[Fencing, Tuple[Text, int], Tuple[Text, int, int]]
+Fence = Union[Fencing, tuple[Text, int], tuple[Text, int, int]]
 
 
-def fence_query(given: Optional[Fence]) -> Dict[str, Any]:
+def fence_query(given: Fence | None) -> dict[str, Any]:
     if given is None:
         return {}
     if isinstance(given, Fencing):
         given.check()
         given = given.fence
     if not isinstance(given, tuple) or not 2 <= len(given) <= 3 or not isinstance(given[1], int):
-        raise TypeError("fence must be a lock that is held, an Election, or a pair of a lock's "
-                        f"name and its token, not {given!r}")
-    query: Dict[str, Any] = {"fence": to_bytes(given[0]) + b"=%d" % whole(given[1], "a token")}
+        raise TypeError(
+            "fence must be a lock that is held, an Election, or a pair of a lock's "
+            f"name and its token, not {given!r}"
+        )
+    query: dict[str, Any] = {"fence": to_bytes(given[0]) + b"=%d" % whole(given[1], "a token")}
     domain = whole(given[2], "a domain") if len(given) == 3 else 0
     return {**query, "fence_domain": str(domain)} if domain else query
 
 
 class Condition(TypedDict, total=False):
     """The condition of a write, of which there may be at most one, and its fence."""
+
     if_absent: bool
     if_present: bool
     if_version: int
     if_modified: int
     if_value: Text
-    fence: Optional[Fence]
+    fence: Fence | None
 
 
 class Scanning(TypedDict, total=False):
     reverse: bool
     keys_only: bool
-    page: int                      # how many items are fetched at once (1000)
+    page: int  # how many items are fetched at once (1000)
 
 
 class Finding(Scanning, total=False):
     """Either `equals`, or optional bounds: `from_` or `above`, and `to` or `below`."""
+
     equals: Any
     from_: Any
     above: Any
@@ -151,12 +154,13 @@ class Finding(Scanning, total=False):
 @dataclass(frozen=True)
 class Item:
     """A key with its value and metadata."""
+
     key: bytes
-    value: bytes                   # empty where only keys were asked for
+    value: bytes  # empty where only keys were asked for
     version: int = 0
     created: int = 0
     modified: int = 0
-    ttl: Optional[float] = None
+    ttl: float | None = None
     # The result of Redis's TYPE. A list, set, zset, hash or stream has a count of elements, and its
     # value is None. get() fails for such a key, but the calls on many keys return it.
     type: str = "string"
@@ -170,15 +174,22 @@ class Item:
     def of(cls, record: Mapping[str, Any]) -> Item:
         ttl = record.get("ttl_ms")
         value = None if "type" in record else take_bytes(record, "value") or b""
-        return cls(take_bytes(record, "key") or b"", cast(bytes, value),
-                   record.get("version", 0), record.get("created", 0), record.get("modified", 0),
-                   None if ttl is None else ttl / 1000, record.get("type", "string"),
-                   record.get("count", 0))
+        return cls(
+            take_bytes(record, "key") or b"",
+            cast(bytes, value),
+            record.get("version", 0),
+            record.get("created", 0),
+            record.get("modified", 0),
+            None if ttl is None else ttl / 1000,
+            record.get("type", "string"),
+            record.get("count", 0),
+        )
 
 
 @dataclass(frozen=True)
 class Rated:
     """The result of a rate limit. Times are in seconds."""
+
     allowed: bool
     tokens_left: int
     retry_after: float
@@ -187,19 +198,20 @@ class Rated:
 
 @dataclass(frozen=True)
 class TxnResult:
-    succeeded: bool                # the comparisons held, and `then` was executed
-    results: List[Dict[str, Any]] = field(default_factory=list)
+    succeeded: bool  # the comparisons held, and `then` was executed
+    results: list[dict[str, Any]] = field(default_factory=list)
 
 
 @dataclass(frozen=True)
 class Change:
     """One event of a watch: "ready", "put", "delete", "expire", "flush" or "progress"."""
+
     kind: str
     cursor: str
-    key: Optional[bytes] = None
-    value: Optional[bytes] = None
-    previous: Optional[Item] = None
+    key: bytes | None = None
+    value: bytes | None = None
+    previous: Item | None = None
     revision: int = 0
-    type: str = "string"           # of a put, as in Item
+    type: str = "string"  # of a put, as in Item
     count: int = 0
-    value_omitted: bool = False    # part of a large string has changed, and `value` is None
+    value_omitted: bool = False  # part of a large string has changed, and `value` is None

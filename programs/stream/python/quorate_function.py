@@ -4,6 +4,7 @@
 process.h describes the messages, and kernel/functions.h the columns in them. In Apache Flink,
 flink/java/PythonProcess.java sends the same messages.
 """
+
 import array
 import bisect
 import collections
@@ -32,17 +33,27 @@ ROW_CHARACTERS = 300
 GENERATOR_FLAG = 0x20
 BATCH_ROWS = 2048
 PROGRESS_SECONDS = 0.25
-END_OF_TIME = 2 ** 63 - 1
+END_OF_TIME = 2**63 - 1
 # The cache of a keyed function holds between one and two times this many keys.
 CACHED_KEYS = 25_000
 # A key with more entries or bytes is saved entry by entry.
 SMALL_KEY_ENTRIES, SMALL_KEY_BYTES = 16, 1024
 
-NUMBERS = {"TINYINT": "b", "SMALLINT": "h", "INTEGER": "i", "BIGINT": "q", "UTINYINT": "B",
-           "USMALLINT": "H", "UINTEGER": "I", "UBIGINT": "Q", "FLOAT": "f", "DOUBLE": "d"}
+NUMBERS = {
+    "TINYINT": "b",
+    "SMALLINT": "h",
+    "INTEGER": "i",
+    "BIGINT": "q",
+    "UTINYINT": "B",
+    "USMALLINT": "H",
+    "UINTEGER": "I",
+    "UBIGINT": "Q",
+    "FLOAT": "f",
+    "DOUBLE": "d",
+}
 CONTAINERS = (dict, list, tuple, bytearray)
 EPOCH = datetime.datetime(1970, 1, 1)
-ZONED_EPOCH = EPOCH.replace(tzinfo=datetime.timezone.utc)
+ZONED_EPOCH = EPOCH.replace(tzinfo=datetime.UTC)
 MICROSECOND = datetime.timedelta(microseconds=1)
 EXACT = decimal.Context(prec=100, rounding=decimal.ROUND_HALF_UP)
 
@@ -55,7 +66,7 @@ class Bytes:
 
     def take(self, size):
         self.at += size
-        return self.view[self.at - size:self.at]
+        return self.view[self.at - size : self.at]
 
     def numbers(self, code, count):
         return self.take(count * struct.calcsize(code)).cast(code).tolist()
@@ -75,8 +86,10 @@ def require(values, *kinds):
 def detached(value):
     """Returns a copy that shares no mutable object with the value."""
     if isinstance(value, dict):
-        return {name: detached(one) if isinstance(one, CONTAINERS) else one
-                for name, one in value.items()}
+        return {
+            name: detached(one) if isinstance(one, CONTAINERS) else one
+            for name, one in value.items()
+        }
     if isinstance(value, (list, tuple)):
         return [detached(one) if isinstance(one, CONTAINERS) else one for one in value]
     return bytes(value) if isinstance(value, bytearray) else value
@@ -199,8 +212,12 @@ class Structs(Column):
         unknown = set().union(*values).difference(self.fields)
         if unknown:
             raise TypeError(f"the type has no field {unknown.pop()!r}, only {list(self.fields)}")
-        return b"".join([field.write(list(map(dict.get, values, itertools.repeat(name))))
-                         for name, field in self.fields.items()])
+        return b"".join(
+            [
+                field.write(list(map(dict.get, values, itertools.repeat(name))))
+                for name, field in self.fields.items()
+            ]
+        )
 
 
 class Converted(Column):
@@ -232,16 +249,21 @@ def decimals(size, width, scale):
     def store(value):
         scaled = EXACT.scaleb(decimal.Decimal(str(value)), scale)
         number = int(scaled)
-        if number != scaled or abs(number) >= 10 ** width:
+        if number != scaled or abs(number) >= 10**width:
             raise OverflowError(f"{value} does not fit into DECIMAL({width}, {scale})")
         return number
+
     return Converted(WideNumbers(size), lambda number: EXACT.scaleb(number, -scale), store)
 
 
 def uuids():
     import uuid  # slow, and seldom needed
-    return Converted(WideNumbers(16), lambda number: uuid.UUID(int=number + 2 ** 127),
-                     lambda value: uuid.UUID(str(value)).int - 2 ** 127)
+
+    return Converted(
+        WideNumbers(16),
+        lambda number: uuid.UUID(int=number + 2**127),
+        lambda value: uuid.UUID(str(value)).int - 2**127,
+    )
 
 
 COLUMNS = {
@@ -251,19 +273,29 @@ COLUMNS = {
     "UUID": uuids,
     "VARCHAR": lambda: Texts(False),
     "BLOB": lambda: Texts(True),
-    "JSON": lambda: Converted(Texts(False), json.loads,
-                              json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode,
-                              detached),
-    "DATE": lambda: Converted(Numbers("i"), lambda days: EPOCH.date() + datetime.timedelta(days),
-                              lambda day: datetime.date.toordinal(day) - EPOCH.toordinal()),
+    "JSON": lambda: Converted(
+        Texts(False),
+        json.loads,
+        json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode,
+        detached,
+    ),
+    "DATE": lambda: Converted(
+        Numbers("i"),
+        lambda days: EPOCH.date() + datetime.timedelta(days),
+        lambda day: datetime.date.toordinal(day) - EPOCH.toordinal(),
+    ),
     "TIMESTAMP": lambda: Times(EPOCH),
     "TIMESTAMPTZ": lambda: Times(ZONED_EPOCH),
     "LIST": lambda element: Lists(column_of(element)),
-    "STRUCT": lambda fields: Structs({urllib.parse.unquote(name): column_of(kind)
-                                      for name, kind in fields.items()}),
+    "STRUCT": lambda fields: Structs(
+        {urllib.parse.unquote(name): column_of(kind) for name, kind in fields.items()}
+    ),
     "MAP": lambda key, value: Converted(
         Lists(Structs({"key": column_of(key), "value": column_of(value)})),
-        lambda pairs: {pair["key"]: pair["value"] for pair in pairs}, store_map, detached),
+        lambda pairs: {pair["key"]: pair["value"] for pair in pairs},
+        store_map,
+        detached,
+    ),
 }
 
 
@@ -274,8 +306,11 @@ def column_of(kind):
 def shown(error):
     """Returns the traceback, without the frames of this program and of the job builder."""
     report = traceback.TracebackException.from_exception(error)
-    report.stack[:] = [frame for frame in report.stack if frame.filename != "<string>"
-                       and not frame.name.startswith("_step_")]
+    report.stack[:] = [
+        frame
+        for frame in report.stack
+        if frame.filename != "<string>" and not frame.name.startswith("_step_")
+    ]
     return "".join(report.format()).rstrip()[-TRACEBACK_CHARACTERS:]
 
 
@@ -308,6 +343,7 @@ class Function:
         self.threads = None
         if description["concurrency"] > 1:
             import concurrent.futures
+
             self.threads = concurrent.futures.ThreadPoolExecutor(description["concurrency"])
         if self.on_error == "return":
             self.result = self.result.fields["value"]
@@ -431,8 +467,14 @@ class Function:
                 column.write([value])
             except Exception as error:
                 wanted = "columns of the step" if self.is_step else "type after RETURNS"
-                self.fail(Failed(f"its result {repr(value)[:ROW_CHARACTERS]} does not fit the "
-                                 f"{wanted}: {error}"), arguments_of(row), row)
+                self.fail(
+                    Failed(
+                        f"its result {repr(value)[:ROW_CHARACTERS]} does not fit the "
+                        f"{wanted}: {error}"
+                    ),
+                    arguments_of(row),
+                    row,
+                )
                 values[row] = None
         return column.write(values)
 
@@ -447,9 +489,14 @@ class Function:
             listed = ", ".join(map(repr, arguments))[:ROW_CHARACTERS]
             self.first_failure = f"{text_of(error)}\nThe arguments were: {listed}"
         if self.on_error == "fail":
-            raise Failed(self.first_failure + (
-                '\nTo drop such rows, create the job with on_error="skip"' if self.is_step else
-                "\nTo get NULL for such rows, create the function WITH (on_error = 'skip')"))
+            raise Failed(
+                self.first_failure
+                + (
+                    '\nTo drop such rows, create the job with on_error="skip"'
+                    if self.is_step
+                    else "\nTo get NULL for such rows, create the function WITH (on_error = 'skip')"
+                )
+            )
 
 
 def id_of(key):
@@ -488,6 +535,7 @@ class Parts:
 
 class KeyState(collections.abc.MutableMapping):
     """The state of one key. The function sees it as a dict. Times are microseconds since 1970."""
+
     __slots__ = ("id", "key", "entries", "timers", "last_call", "parts")
     IMMUTABLE = frozenset((int, float, str, bytes, bool, type(None), datetime.datetime))
 
@@ -530,8 +578,8 @@ class KeyState(collections.abc.MutableMapping):
 
     def _change_timer(self, due, is_set):
         at = bisect.bisect_left(self.timers, due)
-        if is_set != (self.timers[at:at + 1] == [due]):
-            self.timers[at:at + (not is_set)] = [due] * is_set
+        if is_set != (self.timers[at : at + 1] == [due]):
+            self.timers[at : at + (not is_set)] = [due] * is_set
             if self.parts:
                 (self.parts.touch if is_set else self.parts.remove)((True, due))
 
@@ -564,8 +612,11 @@ class KeyState(collections.abc.MutableMapping):
             changed = self._changed_parts()
             count = self.parts.count
         time = self.timers[0] if self.timers else self.last_call
-        saved = [struct.pack("=I", len(self.id)), self.id.encode(),
-                 struct.pack("=?qII", bool(self.timers), time, count, len(changed))]
+        saved = [
+            struct.pack("=I", len(self.id)),
+            self.id.encode(),
+            struct.pack("=?qII", bool(self.timers), time, count, len(changed)),
+        ]
         for number, part in changed:
             saved += struct.pack("=II", number, len(part)), part
         return b"".join(saved)
@@ -579,9 +630,20 @@ class KeyState(collections.abc.MutableMapping):
                 self.parts.touch((True, due))
         changed = [(0, self._pickled((self.key, self.last_call)))]
         for number, entry in self.parts.changed.items():
-            changed.append((number, b"" if entry is None else self._pickled(
-                (self.parts.numbers[entry][1], *entry,
-                 None if entry[0] else self.entries[entry[1]]))))
+            changed.append(
+                (
+                    number,
+                    b""
+                    if entry is None
+                    else self._pickled(
+                        (
+                            self.parts.numbers[entry][1],
+                            *entry,
+                            None if entry[0] else self.entries[entry[1]],
+                        )
+                    ),
+                )
+            )
         self.parts.changed = {}
         return changed
 
@@ -599,6 +661,7 @@ class KeyState(collections.abc.MutableMapping):
 
 class Context:
     """The last argument of a keyed function: `key`, `state`, `time`, and the timers of the key."""
+
     __slots__ = ("key", "state", "_now", "_function")
 
     def __init__(self, function):
@@ -692,8 +755,11 @@ class KeyedFunction(Function):
         if not self.missing:
             return self.process()
         ids = [state.id for state in self.missing]
-        return (struct.pack("=BI", 0, len(ids)) + Texts(False).write_values(ids)
-                + Numbers("i").write_values(map(rows_by_id.get, ids)))
+        return (
+            struct.pack("=BI", 0, len(ids))
+            + Texts(False).write_values(ids)
+            + Numbers("i").write_values(map(rows_by_id.get, ids))
+        )
 
     def load_keys(self, source):
         counts = source.numbers("I", len(self.missing))
@@ -704,8 +770,13 @@ class KeyedFunction(Function):
         return self.process()
 
     def process(self):
-        self.timers = sorted([(state.timers[0], key_id) for key_id, state in self.used.items()
-                              if state.timers and state.timers[0] < self.until])
+        self.timers = sorted(
+            [
+                (state.timers[0], key_id)
+                for key_id, state in self.used.items()
+                if state.timers and state.timers[0] < self.until
+            ]
+        )
         for key_id, now, key, *arguments in self.rows:
             if self.timers:
                 self.fire_timers(now)
@@ -734,8 +805,10 @@ class KeyedFunction(Function):
         context.key, context.state = key, state
         context._now = self.now = state.last_call = now
         try:
-            self.results += [(now, detach(one) if detach else one, arguments)
-                             for one in function(*arguments, context) or ()]
+            self.results += [
+                (now, detach(one) if detach else one, arguments)
+                for one in function(*arguments, context) or ()
+            ]
         except Exception as error:
             self.fail(error, (*arguments, context))
         if state.timers and state.timers[0] < self.until:
@@ -749,9 +822,12 @@ class KeyedFunction(Function):
             parts.append(state._save())
             self.calls += 1
         for begin in range(0, len(results), BATCH_ROWS):
-            times, values, arguments = zip(*results[begin:begin + BATCH_ROWS])
-            parts += [struct.pack("=I", len(times)), Numbers("q").write(times),
-                      self.encode(self.result.element, list(values), arguments.__getitem__)]
+            times, values, arguments = zip(*results[begin : begin + BATCH_ROWS])
+            parts += [
+                struct.pack("=I", len(times)),
+                Numbers("q").write(times),
+                self.encode(self.result.element, list(values), arguments.__getitem__),
+            ]
         return b"".join(parts)
 
 
@@ -835,8 +911,9 @@ def main():
             if function is None:
                 description = json.loads(request)
                 function = (KeyedFunction if description["is_keyed"] else Function)(description)
-                threading.Thread(target=engine.report_progress, args=[function],
-                                 daemon=True).start()
+                threading.Thread(
+                    target=engine.report_progress, args=[function], daemon=True
+                ).start()
                 response = bytes(9)
             else:
                 response = function.respond(request)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """restart.py redis-py|redis-py-resp2 PORT: see restart_program() in test_redis_clients.py."""
+
 import functools
 import sys
 

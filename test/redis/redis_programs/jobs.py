@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Shared code of the Python programs. README.md describes the modes of a program."""
+
 import itertools
 import os
 import pathlib
@@ -64,5 +65,9 @@ def fill(enqueue):
 
 
 def main(work, flow, enqueue, enqueue_large=None):
-    {"work": work, "flow": flow, "produce": lambda: produce(enqueue),
-     "fill": lambda: fill(enqueue_large)}[sys.argv[1]]()
+    {
+        "work": work,
+        "flow": flow,
+        "produce": lambda: produce(enqueue),
+        "fill": lambda: fill(enqueue_large),
+    }[sys.argv[1]]()

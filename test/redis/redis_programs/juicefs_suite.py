@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Clones a data set with JuiceFS. A clone needs a mount, so this needs access to /dev/fuse."""
+
 import concurrent.futures
 import os
 import subprocess
@@ -18,8 +19,22 @@ OFFSETS = [chunk << 26 for chunk in range(5)]
 def volume(tmp_path):
     folder = tmp_path / "volume"
     subprocess.run([*JUICEFS, "format", "--bucket", tmp_path / "blocks", URL, "files"], check=True)
-    with subprocess.Popen(["setpriv", "--pdeathsig", "TERM", *JUICEFS, "mount", "--no-usage-report",
-                           "--backup-meta", "0", "--cache-dir", "memory", URL, folder]) as mount:
+    with subprocess.Popen(
+        [
+            "setpriv",
+            "--pdeathsig",
+            "TERM",
+            *JUICEFS,
+            "mount",
+            "--no-usage-report",
+            "--backup-meta",
+            "0",
+            "--cache-dir",
+            "memory",
+            URL,
+            folder,
+        ]
+    ) as mount:
         while not folder.is_mount():
             assert mount.poll() is None, "JuiceFS cannot mount the volume"
             time.sleep(0.2)

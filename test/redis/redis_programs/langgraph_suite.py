@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs LangGraph's conformance suite on its checkpointer for Valkey, and reads back a long chat."""
+
 import asyncio
 import operator
 from typing import Annotated, TypedDict
@@ -17,13 +18,22 @@ URL = "valkey://127.0.0.1:6379"
 
 
 # The rest of the suite is for optional methods that this checkpointer does not have.
-@pytest.mark.parametrize("check", [*ALL_PUT_TESTS, *ALL_PUT_WRITES_TESTS, *ALL_GET_TUPLE_TESTS,
-                                   *ALL_LIST_TESTS, *ALL_DELETE_THREAD_TESTS])
+@pytest.mark.parametrize(
+    "check",
+    [
+        *ALL_PUT_TESTS,
+        *ALL_PUT_WRITES_TESTS,
+        *ALL_GET_TUPLE_TESTS,
+        *ALL_LIST_TESTS,
+        *ALL_DELETE_THREAD_TESTS,
+    ],
+)
 def test_the_checkpointer_conforms(check):
     async def run():
         async with AsyncValkeySaver.from_conn_string(URL) as saver:
             await saver.client.flushdb()
             await check(saver)
+
     asyncio.run(run())
 
 

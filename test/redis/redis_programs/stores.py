@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Shared code of the programs that store items. README.md describes their modes."""
+
 import http.client
 import http.cookies
 import pathlib
@@ -21,21 +22,24 @@ def run(*command):
 
 def serve(*command):
     """Starts the application, and waits until it listens on PORT."""
-    server = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *command],
-                              stdin=subprocess.DEVNULL, stdout=sys.stderr)
+    server = subprocess.Popen(
+        ["setpriv", "--pdeathsig", "KILL", *command], stdin=subprocess.DEVNULL, stdout=sys.stderr
+    )
 
     def is_listening():
         assert server.poll() is None, "the application has exited"
         with socket.socket() as probe:
             return probe.connect_ex((jobs.HOST, PORT)) == 0
+
     jobs.until(is_listening)
 
 
 def request(method, path, body=None, **headers):
     """Returns the response, with its `text` and the `cookie` header for the next request."""
     connection = http.client.HTTPConnection(jobs.HOST, PORT, timeout=120)
-    connection.request(method, path, body,
-                       {name.replace("_", "-"): value for name, value in headers.items()})
+    connection.request(
+        method, path, body, {name.replace("_", "-"): value for name, value in headers.items()}
+    )
     response = connection.getresponse()
     response.text, cookies = response.read().decode(), http.cookies.SimpleCookie()
     connection.close()

@@ -31,8 +31,9 @@ def enqueue(name, **options):
 
 
 def work():
-    Worker([run], redis_settings=SETTINGS, job_timeout=10,
-           keep_result=0 if jobs.SENTINELS else 600).run()
+    Worker(
+        [run], redis_settings=SETTINGS, job_timeout=10, keep_result=0 if jobs.SENTINELS else 600
+    ).run()
 
 
 def flow():

@@ -13,14 +13,17 @@ app.conf.broker_transport_options = {"visibility_timeout": 15, "unacked_restore_
 if jobs.SENTINELS:
     app.conf.broker_url = ";".join(f"sentinel://{host}:{port}" for host, port in jobs.SENTINELS)
     app.conf.broker_transport_options |= {
-        "master_name": "mymaster", "sentinel_kwargs": {"socket_timeout": 1},
-        "socket_timeout": jobs.TIMEOUT}
+        "master_name": "mymaster",
+        "sentinel_kwargs": {"socket_timeout": 1},
+        "socket_timeout": jobs.TIMEOUT,
+    }
 else:
     options = "?ssl_cert_reqs=required" if jobs.URL.startswith("rediss:") else ""
     app.conf.broker_url = app.conf.result_backend = jobs.URL + options
 
-run = app.task(jobs.run, name="run", autoretry_for=(ValueError,), max_retries=1,
-               default_retry_delay=0.2)
+run = app.task(
+    jobs.run, name="run", autoretry_for=(ValueError,), max_retries=1, default_retry_delay=0.2
+)
 
 
 @app.task(name="add")

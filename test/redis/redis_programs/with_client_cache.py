@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The client-side cache of redis-py, which requires Redis 7.4."""
+
 from redis import Redis
 from redis.cache import CacheConfig
 

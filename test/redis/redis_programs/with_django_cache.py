@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """An item is a cached page of 110 KB. It may be evicted, but it must never be wrong."""
+
 from django.core.cache.backends.redis import RedisCache
 
 import jobs

@@ -12,8 +12,9 @@ import jobs
 client = jobs.connect()
 broker = RedisBroker(client=client)
 broker.add_middleware(Results(backend=RedisBackend(client=client)))
-run = dramatiq.actor(jobs.run, broker=broker, max_retries=1, min_backoff=200,
-                     store_results=not jobs.SENTINELS)
+run = dramatiq.actor(
+    jobs.run, broker=broker, max_retries=1, min_backoff=200, store_results=not jobs.SENTINELS
+)
 
 
 def work():

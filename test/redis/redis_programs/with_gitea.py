@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Gitea keeps its sessions, cache, queues and locks in Redis. An item is a login."""
+
 import base64
 import json
 import os
@@ -41,9 +42,13 @@ SERVICE_CONN_STR = {jobs.URL}
 
 
 def api(method, path, **fields):
-    response = stores.request(method, f"/api/v1{path}", json.dumps(fields),
-                              Authorization="Basic " + base64.b64encode(b"ada:lovelace").decode(),
-                              Content_Type="application/json")
+    response = stores.request(
+        method,
+        f"/api/v1{path}",
+        json.dumps(fields),
+        Authorization="Basic " + base64.b64encode(b"ada:lovelace").decode(),
+        Content_Type="application/json",
+    )
     assert response.status < 300, response.text
     return json.loads(response.text)
 
@@ -53,16 +58,31 @@ def is_logged_in(_, cookie):
 
 
 def log_in(name):
-    cookie = stores.request("POST", "/user/login", "user_name=ada&password=lovelace",
-                            Content_Type="application/x-www-form-urlencoded").cookie
+    cookie = stores.request(
+        "POST",
+        "/user/login",
+        "user_name=ada&password=lovelace",
+        Content_Type="application/x-www-form-urlencoded",
+    ).cookie
     assert is_logged_in(name, cookie)
     return cookie
 
 
 if not stores.IS_CHECK:
     stores.run(*GITEA, "migrate")
-    stores.run(*GITEA, "admin", "user", "create", "--username", "ada", "--password", "lovelace",
-               "--email", "ada@example.com", "--must-change-password=false")
+    stores.run(
+        *GITEA,
+        "admin",
+        "user",
+        "create",
+        "--username",
+        "ada",
+        "--password",
+        "lovelace",
+        "--email",
+        "ada@example.com",
+        "--must-change-password=false",
+    )
 stores.serve(*GITEA, "web")
 stores.main(log_in, is_logged_in)
 assert not is_logged_in("", "i_like_gitea=0123456789abcdef")

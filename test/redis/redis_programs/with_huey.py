@@ -8,8 +8,11 @@ from huey.exceptions import TaskException
 import jobs
 
 keeps_results = not (jobs.SENTINELS or os.environ.get("NO_RESULTS"))
-huey = RedisHuey(connection_pool=jobs.connect().connection_pool, results=keeps_results,
-                 store_intermediate_errors=False)
+huey = RedisHuey(
+    connection_pool=jobs.connect().connection_pool,
+    results=keeps_results,
+    store_intermediate_errors=False,
+)
 run = huey.task(retries=1)(jobs.run)
 
 

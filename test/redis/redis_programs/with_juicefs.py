@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """An item is a file that is written and then renamed. WebDAV, unlike a mount, needs no root."""
+
 import os
 import sys
 
@@ -15,14 +16,23 @@ def store(name):
 
 
 def is_intact(name, _):
-    return (stores.request("GET", f"/{name}").text == name * 100
-            and stores.request("GET", f"/{name}.new").status == 404)
+    return (
+        stores.request("GET", f"/{name}").text == name * 100
+        and stores.request("GET", f"/{name}.new").status == 404
+    )
 
 
 if stores.IS_CHECK:
     stores.run(*JUICEFS, "fsck", jobs.URL)
 else:
     stores.run(*JUICEFS, "format", "--bucket", os.path.abspath("blocks"), jobs.URL, "files")
-stores.serve(*JUICEFS, "webdav", "--no-usage-report", "--cache-dir", "memory", jobs.URL,
-             f"{jobs.HOST}:{stores.PORT}")
+stores.serve(
+    *JUICEFS,
+    "webdav",
+    "--no-usage-report",
+    "--cache-dir",
+    "memory",
+    jobs.URL,
+    f"{jobs.HOST}:{stores.PORT}",
+)
 stores.main(store, is_intact)

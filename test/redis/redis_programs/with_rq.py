@@ -38,5 +38,9 @@ def enqueue_large(name, payload):
 
 
 if __name__ == "__main__":
-    jobs.main(work, flow, lambda name: queue.enqueue(jobs.run, name, job_id=name, result_ttl=0),
-              enqueue_large)
+    jobs.main(
+        work,
+        flow,
+        lambda name: queue.enqueue(jobs.run, name, job_id=name, result_ttl=0),
+        enqueue_large,
+    )

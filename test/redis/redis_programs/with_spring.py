@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """An item is a session of spring/Shop.java."""
+
 import os
 import sys
 
@@ -18,10 +19,28 @@ def is_intact(name, cookie):
 
 
 if not stores.IS_CHECK:
-    stores.run("keytool", "-importcert", "-noprompt", "-file", os.environ["SSL_CERT_FILE"],
-               "-keystore", "trusted", "-storepass", "public")
-stores.serve("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", sys.argv[1],
-             "-Djavax.net.ssl.trustStore=trusted", "-Djavax.net.ssl.trustStorePassword=public",
-             "shop.Shop", f"--server.address={jobs.HOST}", f"--server.port={stores.PORT}",
-             f"--spring.data.redis.url={jobs.URL}")
+    stores.run(
+        "keytool",
+        "-importcert",
+        "-noprompt",
+        "-file",
+        os.environ["SSL_CERT_FILE"],
+        "-keystore",
+        "trusted",
+        "-storepass",
+        "public",
+    )
+stores.serve(
+    "java",
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UseSerialGC",
+    "-cp",
+    sys.argv[1],
+    "-Djavax.net.ssl.trustStore=trusted",
+    "-Djavax.net.ssl.trustStorePassword=public",
+    "shop.Shop",
+    f"--server.address={jobs.HOST}",
+    f"--server.port={stores.PORT}",
+    f"--spring.data.redis.url={jobs.URL}",
+)
 stores.main(store, is_intact)

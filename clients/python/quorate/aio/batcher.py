@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Group commit for the calls of asyncio tasks. The blocking version is ../batcher.py."""
-from __future__ import annotations
 
 import asyncio
-from typing import Any, Generic, List, Optional, Sequence, Tuple, TypeVar
+from typing import Any, Generic, TypeVar
+from collections.abc import Sequence
 
 from ..batch import Batch, Merge
 from ..calls import BatchRefused, Call
@@ -18,7 +18,7 @@ class Batcher(Generic[T]):
 
     def __init__(self, transport: Transport, merge: Merge[T]) -> None:
         self._transport, self._merge = transport, merge
-        self._newest: Optional[Tuple[Batch[T], asyncio.Task[List[Optional[T]]]]] = None
+        self._newest: tuple[Batch[T], asyncio.Task[list[T | None]]] | None = None
 
     async def ask(self, call: Call[T], items: Sequence[Any]) -> T:
         if self._newest is None or self._newest[1].done() or not self._newest[0].add(call, items):
@@ -36,7 +36,7 @@ class Batcher(Generic[T]):
             raise
         return await self._transport.ask(call) if result is None else result
 
-    async def _send(self, batch: Batch[T]) -> List[Optional[T]]:
+    async def _send(self, batch: Batch[T]) -> list[T | None]:
         try:
             return await self._transport.ask(batch.close(self._merge))
         except BatchRefused:

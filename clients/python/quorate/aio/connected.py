@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The base class of the asyncio clients. The blocking version is ../connected.py."""
-from __future__ import annotations
 
-from typing import TYPE_CHECKING, AsyncIterator, TypeVar
+from typing import TYPE_CHECKING, TypeVar
+from collections.abc import AsyncIterator
 
 from ..calls import Settings
 from ..keys import Keys, Options, Pages, split
@@ -10,7 +10,7 @@ from ..nodes import Nodes
 from .transport import Transport
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 T = TypeVar("T")
 

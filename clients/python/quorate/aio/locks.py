@@ -2,13 +2,12 @@
 """Locks for asyncio: a quorate.LockSession whose calls run in a thread of their own.
 
 The lease is renewed by a thread as well, so a briefly blocked event loop does not lose it."""
-from __future__ import annotations
 
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from typing import (TYPE_CHECKING, Any, AsyncGenerator, Callable, Dict, Generator, List, Optional,
-                    Sequence, Tuple, TypeVar)
+from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import AsyncGenerator, Callable, Generator, Sequence
 
 from .. import locks as threaded
 from .. import recipes as threaded_recipes
@@ -20,7 +19,7 @@ from ..types import Fencing, Text
 from .transport import Transport
 
 if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
+    from typing import Self, Unpack
 
 T = TypeVar("T")
 
@@ -36,7 +35,7 @@ class Held(Fencing):
         return self._held.token
 
     @property
-    def fence(self) -> Tuple[Text, int, int]:
+    def fence(self) -> tuple[Text, int, int]:
         return self._held.fence
 
     @property
@@ -61,7 +60,7 @@ class Acquiring:
 
     def __init__(self, session: LockSession, acquire: Callable[[], ThreadedHeld]) -> None:
         self._session, self._acquire = session, acquire
-        self._held: Optional[Held] = None
+        self._held: Held | None = None
 
     async def _enter(self) -> Held:
         held = await self._session.run(self._acquire, undo=ThreadedHeld.release)
@@ -83,10 +82,15 @@ class LockSession:
     """The asyncio version of quorate.LockSession. Each task needs its own session. Open it with
     `async with LockSession(nodes) as session`."""
 
-    def __init__(self, nodes: Nodes = None, *, lease: float = 10.0,
-                 **options: Unpack[threaded.SessionOptions]) -> None:
+    def __init__(
+        self,
+        nodes: Nodes = None,
+        *,
+        lease: float = 10.0,
+        **options: Unpack[threaded.SessionOptions],
+    ) -> None:
         self._open = lambda: threaded.LockSession(nodes, lease=lease, **options)
-        self._session: Optional[threaded.LockSession] = None
+        self._session: threaded.LockSession | None = None
         # One thread may block on a lock; the others serve the calls that are made meanwhile.
         self._threads = ThreadPoolExecutor(4, "quorate-locks")
         self._callers = threading.local()
@@ -111,8 +115,7 @@ class LockSession:
             raise RuntimeError("open the session first: async with LockSession(nodes) as session")
         return self._session
 
-    async def run(self, work: Callable[[], T], *,
-                  undo: Optional[Callable[[T], object]] = None) -> T:
+    async def run(self, work: Callable[[], T], *, undo: Callable[[T], object] | None = None) -> T:
         """Runs `work` in a thread. If the task is cancelled, any wait for a lock is interrupted. If
         `work` succeeds anyway, `undo` is called with its result."""
         caller = threaded.Caller(asyncio.current_task(), stop := threading.Event())
@@ -143,38 +146,41 @@ class LockSession:
     def lost(self) -> bool:
         return self.threaded.lost
 
-    def acquire(self, name: Text, *, shared: bool = False,
-                wait: Optional[float] = None) -> Acquiring:
+    def acquire(self, name: Text, *, shared: bool = False, wait: float | None = None) -> Acquiring:
         return Acquiring(self, lambda: self.threaded.acquire(name, shared=shared, wait=wait))
 
-    def lock(self, name: Text, *, shared: bool = False, wait: Optional[float] = None) -> Acquiring:
+    def lock(self, name: Text, *, shared: bool = False, wait: float | None = None) -> Acquiring:
         return self.acquire(name, shared=shared, wait=wait)
 
-    def acquire_many(self, names: Sequence[Text], *, shared: Sequence[Text] = (),
-                     wait: Optional[float] = None) -> Acquiring:
+    def acquire_many(
+        self, names: Sequence[Text], *, shared: Sequence[Text] = (), wait: float | None = None
+    ) -> Acquiring:
         return Acquiring(self, lambda: self.threaded.acquire_many(names, shared=shared, wait=wait))
 
-    def acquire_permits(self, name: Text, *, limit: int, permits: int = 1,
-                        wait: Optional[float] = None) -> Acquiring:
-        return Acquiring(self, lambda: self.threaded.acquire_permits(
-            name, limit=limit, permits=permits, wait=wait))
+    def acquire_permits(
+        self, name: Text, *, limit: int, permits: int = 1, wait: float | None = None
+    ) -> Acquiring:
+        return Acquiring(
+            self,
+            lambda: self.threaded.acquire_permits(name, limit=limit, permits=permits, wait=wait),
+        )
 
-    async def upgrade(self, name: Text, *, wait: Optional[float] = None) -> int:
+    async def upgrade(self, name: Text, *, wait: float | None = None) -> int:
         return await self.run(lambda: self.threaded.upgrade(name, wait=wait))
 
     async def downgrade(self, name: Text) -> int:
         return await self.run(lambda: self.threaded.downgrade(name))
 
-    async def release(self, name: Text, count: int = 1, *, quiet: bool = False) -> Optional[int]:
+    async def release(self, name: Text, count: int = 1, *, quiet: bool = False) -> int | None:
         return await self.run(lambda: self.threaded.release(name, count, quiet=quiet))
 
-    async def info(self, name: Text) -> Dict[str, Any]:
+    async def info(self, name: Text) -> dict[str, Any]:
         return await self.run(lambda: self.threaded.info(name))
 
-    async def locks(self, prefix: Text = b"") -> List[Dict[str, Any]]:
+    async def locks(self, prefix: Text = b"") -> list[dict[str, Any]]:
         return await self.run(lambda: list(self.threaded.locks(prefix)))
 
-    async def watch(self, prefix: Text = b"") -> AsyncGenerator[Dict[str, Any], None]:
+    async def watch(self, prefix: Text = b"") -> AsyncGenerator[dict[str, Any]]:
         """async for event in session.watch("jobs/"): ..."""
         session = self.threaded
         transport = Transport(session.settings)
@@ -191,7 +197,7 @@ class LockSession:
                 watchdog.failed(error)
             await asyncio.sleep(0.05)
 
-    async def break_lock(self, name: Text, owner: Optional[str] = None) -> int:
+    async def break_lock(self, name: Text, owner: str | None = None) -> int:
         return await self.run(lambda: self.threaded.break_lock(name, owner))
 
 
@@ -201,10 +207,10 @@ class ReadWriteLock:
     def __init__(self, session: LockSession, name: Text) -> None:
         self._session, self._name = session, name
 
-    def read(self, *, wait: Optional[float] = None) -> Acquiring:
+    def read(self, *, wait: float | None = None) -> Acquiring:
         return self._session.acquire(self._name, shared=True, wait=wait)
 
-    def write(self, *, wait: Optional[float] = None) -> Acquiring:
+    def write(self, *, wait: float | None = None) -> Acquiring:
         return self._session.acquire(self._name, wait=wait)
 
 
@@ -214,9 +220,10 @@ class Semaphore:
     def __init__(self, session: LockSession, name: Text, limit: int) -> None:
         self._session, self._name, self._limit = session, name, limit
 
-    def acquire(self, permits: int = 1, *, wait: Optional[float] = None) -> Acquiring:
-        return self._session.acquire_permits(self._name, limit=self._limit, permits=permits,
-                                             wait=wait)
+    def acquire(self, permits: int = 1, *, wait: float | None = None) -> Acquiring:
+        return self._session.acquire_permits(
+            self._name, limit=self._limit, permits=permits, wait=wait
+        )
 
 
 class Election(Fencing):
@@ -226,12 +233,13 @@ class Election(Fencing):
         self._session = session
         self._election = threaded_recipes.Election(session.threaded, name)
 
-    async def campaign(self, *, wait: Optional[float] = None) -> int:
-        return await self._session.run(lambda: self._election.campaign(wait=wait),
-                                       undo=lambda _: self._election.resign())
+    async def campaign(self, *, wait: float | None = None) -> int:
+        return await self._session.run(
+            lambda: self._election.campaign(wait=wait), undo=lambda _: self._election.resign()
+        )
 
     @property
-    def term(self) -> Optional[int]:
+    def term(self) -> int | None:
         return self._election.term
 
     @property
@@ -242,13 +250,13 @@ class Election(Fencing):
         self._election.check()
 
     @property
-    def fence(self) -> Tuple[Text, int, int]:
+    def fence(self) -> tuple[Text, int, int]:
         return self._election.fence
 
     async def resign(self) -> None:
         await self._session.run(self._election.resign)
 
-    async def leader(self) -> Optional[Tuple[str, int]]:
+    async def leader(self) -> tuple[str, int] | None:
         return await self._session.run(self._election.leader)
 
     async def __aenter__(self) -> Self:

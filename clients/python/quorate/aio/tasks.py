@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tasks for asyncio. The methods are documented in ../tasks.py."""
-from __future__ import annotations
 
 import asyncio
 import time
-from typing import TYPE_CHECKING, Any, AsyncIterator, Callable, Dict, List, Optional, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import AsyncIterator, Callable
 
 from ..calls import Call
 from ..errors import TimedOut, Unavailable, UnknownOutcome
@@ -15,7 +15,7 @@ from ..work import BATCH, Plan, RunEnd, Runs, TaskResult, Work
 from .connected import Connected
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing import Unpack
 
 T = TypeVar("T")
 
@@ -28,17 +28,18 @@ class Run:
     def __init__(self, tasks: Tasks, name: Text, plan: Plan) -> None:
         self._tasks, self.name, self._plan = tasks, name, plan
 
-    async def submit(self, *works: Work, last: bool = False) -> List[int]:
-        places: List[int] = []
+    async def submit(self, *works: Work, last: bool = False) -> list[int]:
+        places: list[int] = []
         for begin in range(0, max(len(works), 1), BATCH):
-            part = works[begin:begin + BATCH]
-            call = self._tasks.calls.submit(self.name, part, last and begin + BATCH >= len(works),
-                                            self._plan)
+            part = works[begin : begin + BATCH]
+            call = self._tasks.calls.submit(
+                self.name, part, last and begin + BATCH >= len(works), self._plan
+            )
             first = await self._tasks.ask(call)
             places += range(first, first + len(part))
         return places
 
-    async def wait(self, timeout: Optional[float] = None) -> RunEnd:
+    async def wait(self, timeout: float | None = None) -> RunEnd:
         deadline = deadline_of(timeout)
         while True:
             left = _WAIT if deadline is None else min(deadline - time.monotonic(), _WAIT)
@@ -50,7 +51,7 @@ class Run:
                 raise TimedOut("the run has not ended")
 
     async def results(self, which: str = "all") -> AsyncIterator[TaskResult]:
-        after: Optional[int] = 0
+        after: int | None = 0
         while after is not None:
             page, after = await self._tasks.ask(self._tasks.calls.results(self.name, which, after))
             for result in page:
@@ -61,12 +62,13 @@ class Run:
         while not is_over:
             seen = after
             page, is_over = await self._tasks.linger(
-                lambda: self._tasks.calls.ends(self.name, seen, _WAIT), _WAIT)
+                lambda: self._tasks.calls.ends(self.name, seen, _WAIT), _WAIT
+            )
             for result in page:
                 after = result.sequence
                 yield result
 
-    async def info(self) -> Dict[str, Any]:
+    async def info(self) -> dict[str, Any]:
         return await self._tasks.ask(self._tasks.calls.info(self.name))
 
     async def configure(self, **plan: Unpack[Plan]) -> None:
@@ -87,22 +89,24 @@ class Run:
 class Tasks(Connected):
     """quorate.Tasks with coroutines for methods. The tasks of an event loop may share it."""
 
-    def __init__(self, nodes: Nodes = None, *, pool: Text = "default",
-                 **options: Unpack[Options]) -> None:
+    def __init__(
+        self, nodes: Nodes = None, *, pool: Text = "default", **options: Unpack[Options]
+    ) -> None:
         super().__init__(nodes, options)
         self.calls = Runs(pool, self._keys)
 
     def run(self, name: Text, **plan: Unpack[Plan]) -> Run:
         return Run(self, name, plan)
 
-    async def runs(self, prefix: Text = b"", *, which: str = "all",
-                   limit: int = BATCH) -> List[Dict[str, Any]]:
+    async def runs(
+        self, prefix: Text = b"", *, which: str = "all", limit: int = BATCH
+    ) -> list[dict[str, Any]]:
         return await self.ask(self.calls.runs(prefix, which, limit))
 
     async def drain(self, worker: str, *, undo: bool = False) -> int:
         return await self.ask(self.calls.drain(worker, undo))
 
-    async def workers(self) -> List[Dict[str, Any]]:
+    async def workers(self) -> list[dict[str, Any]]:
         return await self.ask(self.calls.workers())
 
     async def ask(self, call: Call[T]) -> T:
@@ -115,7 +119,7 @@ class Tasks(Connected):
             call.once = True
             try:
                 return await self._transport.ask(call, wait + self._settings.timeout)
-            except (Unavailable, UnknownOutcome):
+            except Unavailable, UnknownOutcome:
                 if time.monotonic() > end:
                     raise
             await asyncio.sleep(0.05)

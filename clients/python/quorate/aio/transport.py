@@ -1,14 +1,25 @@
 # SPDX-License-Identifier: Apache-2.0
 """The connection pool for asyncio. The blocking version is ../transport.py."""
-from __future__ import annotations
 
 import asyncio
 import ssl
 import time
-from typing import Any, AsyncIterator, List, Optional, TypeVar, cast
+from typing import Any, TypeVar, cast
+from collections.abc import AsyncIterator
 
-from ..calls import (PROBE_INTERVAL, PROBE_TIMEOUT, PROBES_MAX, WATCH_SILENCE, Call, Retry,
-                     Lines, Lost, Settings, is_good, probe_of)
+from ..calls import (
+    PROBE_INTERVAL,
+    PROBE_TIMEOUT,
+    PROBES_MAX,
+    WATCH_SILENCE,
+    Call,
+    Retry,
+    Lines,
+    Lost,
+    Settings,
+    is_good,
+    probe_of,
+)
 from ..errors import Unauthenticated
 from ..http import Answer, Reader
 from ..nodes import Node, Route
@@ -27,10 +38,10 @@ class Link(asyncio.Protocol):
         self.node = node
         self.is_open = True
         self._loop = asyncio.get_running_loop()
-        self._transport: Optional[asyncio.Transport] = None
+        self._transport: asyncio.Transport | None = None
         self._came = bytearray()
-        self._error: Optional[Exception] = None
-        self._waiter: Optional[asyncio.Future[None]] = None
+        self._error: Exception | None = None
+        self._waiter: asyncio.Future[None] | None = None
 
     # ---- called by the event loop ----------------------------------------------------------------
 
@@ -43,7 +54,7 @@ class Link(asyncio.Protocol):
             self._transport.pause_reading()
         self._wake()
 
-    def connection_lost(self, exc: Optional[Exception]) -> None:
+    def connection_lost(self, exc: Exception | None) -> None:
         self.is_open, self._error = False, exc
         self._wake()
 
@@ -79,7 +90,7 @@ class Link(asyncio.Protocol):
     async def receive(self, seconds: float) -> bytes:
         """Returns the received bytes, or b"" if the peer has closed the connection."""
         if not await self.is_readable(max(seconds, 0.001)):
-            raise asyncio.TimeoutError("the node did not respond in time")
+            raise TimeoutError("the node did not respond in time")
         if not self._came and self._error is not None:
             raise self._error
         data = bytes(self._came)
@@ -99,11 +110,11 @@ class Transport:
 
     def __init__(self, settings: Settings) -> None:
         self._settings, self._route = settings, Route(settings.nodes)
-        self._idle: List[Link] = []
-        self._loop: Optional[asyncio.AbstractEventLoop] = None
+        self._idle: list[Link] = []
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._closed = False
         self.follows_leader = False  # for a client whose writes all go to one group
-        self._search: Optional[asyncio.Task[None]] = None
+        self._search: asyncio.Task[None] | None = None
 
     def close(self) -> None:
         """Closes the idle connections. Calls still work, but connections are no longer reused."""
@@ -113,7 +124,7 @@ class Transport:
         while self._idle:
             self._idle.pop().close()
 
-    async def ask(self, call: Call[T], timeout: Optional[float] = None) -> T:
+    async def ask(self, call: Call[T], timeout: float | None = None) -> T:
         """Returns the result. Raises the server's error, Unavailable or UnknownOutcome."""
         retry = Retry(call, self._settings, self._route, timeout)
         while True:
@@ -134,7 +145,7 @@ class Transport:
         """Yields the events of a stream from a dedicated connection. Raises Lost if that breaks;
         the next stream then uses another node."""
         node, lines, silence = self._route.node, Lines(), self._settings.try_timeout
-        link: Optional[Link] = None
+        link: Link | None = None
         is_over = True
         try:
             link = await self._connect(node, silence)
@@ -143,10 +154,10 @@ class Transport:
                 for event in lines.feed(await link.receive(silence)):
                     yield event
                 silence = WATCH_SILENCE
-        except (GeneratorExit, asyncio.CancelledError):  # the caller has stopped reading
+        except GeneratorExit, asyncio.CancelledError:  # the caller has stopped reading
             is_over = False
             raise
-        except (OSError, asyncio.TimeoutError) as error:
+        except (TimeoutError, OSError) as error:
             raise Lost(True, error) from error
         finally:
             if link is not None:
@@ -171,7 +182,7 @@ class Transport:
             lost.sent = lost.sent or sent
             raise
 
-    def _idle_link(self, node: Node) -> Optional[Link]:
+    def _idle_link(self, node: Node) -> Link | None:
         loop = asyncio.get_running_loop()
         if loop is not self._loop:  # as when a program calls asyncio.run() more than once
             self._loop = loop
@@ -186,13 +197,14 @@ class Transport:
 
     async def _connect(self, node: Node, timeout: float) -> Link:
         making = asyncio.get_running_loop().create_connection(
-            lambda: Link(node), node.host, node.port, ssl=self._settings.tls)
+            lambda: Link(node), node.host, node.port, ssl=self._settings.tls
+        )
         try:
             _, link = await asyncio.wait_for(making, min(timeout, self._settings.try_timeout))
             return link
         except ssl.SSLCertVerificationError as error:
             raise Unauthenticated(f"{node}: {error}") from error
-        except (OSError, asyncio.TimeoutError) as error:
+        except (TimeoutError, OSError) as error:
             raise Lost(False, str(error) or "no connection in time") from error
 
     async def _exchange(self, link: Link, call: Call[Any], timeout: float) -> Answer:
@@ -211,7 +223,7 @@ class Transport:
             assert answer is not None
             is_clean = (answer.header("connection") or "").lower() != "close"
             return answer
-        except asyncio.TimeoutError as error:
+        except TimeoutError as error:
             raise Lost(True, error, silent=True) from error
         except OSError as error:
             raise Lost(True, error) from error
@@ -232,14 +244,14 @@ class Transport:
             if silences == PROBES_MAX:
                 raise OSError("the node has given no sign of life for too long")
 
-    async def _probe(self, node: Node) -> Optional[Answer]:
+    async def _probe(self, node: Node) -> Answer | None:
         try:
             link = await self._connect(node, PROBE_TIMEOUT)
             return await self._exchange(link, probe_of(self._route), PROBE_TIMEOUT)
-        except (Lost, Unauthenticated):
+        except Lost, Unauthenticated:
             return None
 
-    def _note_leader(self, leader: Optional[str]) -> None:
+    def _note_leader(self, leader: str | None) -> None:
         """The search runs in the background, so that an unresponsive node delays no call."""
         if leader is not None and not self._closed and self._route.note_leader(leader):
             self._search = asyncio.create_task(self._find_leader(leader))
