@@ -1,7 +1,7 @@
 # The server. See cmake/layers.cmake for the functions, and docs/internals/layers.md for the
 # layers.
 quorate_layer(server COLD
-  SUBFOLDERS access backup console
+  SUBFOLDERS access backup config console monitors services
   DEPENDS env login os raft wal state verb meta coherence redis redis/wire redis/lua rpc node kv
           kv/frontend ${services} ${service_frontends} compat listener http resp resp/protocol)
 

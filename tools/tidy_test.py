@@ -818,7 +818,7 @@ class Tidy(unittest.TestCase):
             ("src/node/node.cc", "int a;  // as ServiceId::kLock", False),
             ("src/node/node_test.cc", '#include "service/lock/state.h"', False),
             ("src/service/lock/frontend/http.cc", '#include "service/lock/state.h"', False),
-            ("src/server/all_services.cc", '#include "service/lock/state.h"', False),
+            ("src/server/services/all_services.cc", '#include "service/lock/state.h"', False),
             ("src/server/console/busy_locks_handler.cc", '#include "service/lock/state.h"', False),
             ("src/server/console/sampler.cc", '#include "service/lock/state.h"', True),
             ("programs/cli/lock.cc", '#include "service/lock/state.h"', True),

@@ -12,8 +12,8 @@
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
 #include "raft/types.h"
-#include "server/all_services.h"
 #include "server/backup/backups.h"
+#include "server/services/all_services.h"
 
 namespace quorate::cli {
 namespace {

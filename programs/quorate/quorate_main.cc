@@ -26,7 +26,7 @@
 #include "programs/quorate/tour.h"
 #include "programs/server/commands.h"
 #include "programs/worker/commands.h"
-#include "server/all_services.h"
+#include "server/services/all_services.h"
 #include "server/version.h"
 
 namespace {

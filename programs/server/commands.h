@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/status.h"
-#include "server/config.h"
+#include "server/config/config.h"
 
 namespace quorate::server {
 

@@ -13,7 +13,7 @@
 #include "clients/http/http_client.h"
 #include "node/storage/storage.h"
 #include "server/access/startup_files.h"
-#include "server/processes.h"
+#include "server/config/processes.h"
 #include "state/machine.h"
 
 namespace quorate::server {

@@ -5,7 +5,7 @@
 #pragma once
 
 #include "base/status.h"
-#include "server/config.h"
+#include "server/config/config.h"
 #include "server/logger.h"
 
 namespace quorate::server {

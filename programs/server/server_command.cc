@@ -21,10 +21,10 @@
 #include "programs/system/stop_signal.h"
 #include "server/access/certificates.h"
 #include "server/access/startup_files.h"
-#include "server/descriptor_budget.h"
+#include "server/config/descriptor_budget.h"
+#include "server/config/processes.h"
+#include "server/config/provisioning_spec.h"
 #include "server/node_runtime.h"
-#include "server/processes.h"
-#include "server/provisioning_spec.h"
 #include "server/version.h"
 
 namespace quorate::server {

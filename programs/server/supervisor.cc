@@ -9,7 +9,7 @@
 #include "programs/server/commands.h"
 #include "programs/system/stop_signal.h"
 #include "programs/system/supervisor.h"
-#include "server/processes.h"
+#include "server/config/processes.h"
 
 namespace quorate::server {
 namespace {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// The parent process of `quorate server --processes N` (see server/processes.h).
+// The parent process of `quorate server --processes N` (see server/config/processes.h).
 #pragma once
 
 #include <functional>
 
-#include "server/config.h"
+#include "server/config/config.h"
 #include "server/logger.h"
 
 namespace quorate::server {

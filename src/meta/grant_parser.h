@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Parses access grants, such as "writer:kv:app/". The command line and the server's declaration
-// file (server/provisioning_spec.cc) use the same syntax.
+// file (server/config/provisioning_spec.cc) use the same syntax.
 #pragma once
 
 #include <string>

@@ -15,12 +15,12 @@
 #include "meta/topology.h"
 #include "os/process.h"
 #include "server/access/certificates.h"
-#include "server/all_services.h"
-#include "server/cache_service_host.h"
+#include "server/config/processes.h"
 #include "server/console/leadership_transfer.h"
-#include "server/processes.h"
-#include "server/quorum_risks.h"
-#include "server/set_metric.h"
+#include "server/monitors/quorum_risks.h"
+#include "server/monitors/set_metric.h"
+#include "server/services/all_services.h"
+#include "server/services/cache_service_host.h"
 #include "server/version.h"
 
 namespace quorate::server {

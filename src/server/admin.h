@@ -22,12 +22,12 @@
 #include "os/net.h"
 #include "rpc/compressing_net.h"
 #include "server/backup/backups.h"
-#include "server/config.h"
+#include "server/config/config.h"
 #include "server/console/cluster_metrics_view.h"
 #include "server/console/sampler.h"
-#include "server/long_command_monitor.h"
-#include "server/outage_tracker.h"
-#include "server/services.h"
+#include "server/monitors/long_command_monitor.h"
+#include "server/monitors/outage_tracker.h"
+#include "server/services/services.h"
 
 namespace quorate::server {
 

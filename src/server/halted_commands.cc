@@ -8,8 +8,8 @@
 
 #include "base/codec.h"
 #include "resp/client/diagnostics.h"
-#include "server/kv_work.h"
-#include "server/long_command_monitor.h"
+#include "server/monitors/long_command_monitor.h"
+#include "server/services/kv_work.h"
 
 namespace quorate::server {
 namespace {

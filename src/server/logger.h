@@ -16,7 +16,7 @@
 #include <string_view>
 
 #include "env/clock.h"
-#include "server/config.h"
+#include "server/config/config.h"
 
 namespace quorate::server {
 

@@ -36,12 +36,12 @@
 #include "resp/frontend.h"
 #include "rpc/compressing_net.h"
 #include "server/access/certificate_watch.h"
-#include "server/cluster_event_logger.h"
-#include "server/config.h"
-#include "server/default_keyspace_binder.h"
-#include "server/descriptor_budget.h"
+#include "server/config/config.h"
+#include "server/config/descriptor_budget.h"
 #include "server/logger.h"
-#include "server/services.h"
+#include "server/monitors/cluster_event_logger.h"
+#include "server/services/default_keyspace_binder.h"
+#include "server/services/services.h"
 #include "state/registry.h"
 
 namespace quorate::server {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // ServiceInfo: everything that generic code needs to know about a service. Each service describes
-// itself in its folder `frontend`, and server/all_services.h lists the descriptions.
+// itself in its folder `frontend`, and server/services/all_services.h lists the descriptions.
 #pragma once
 
 #include <cstdint>

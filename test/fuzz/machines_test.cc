@@ -10,7 +10,7 @@
 #include "kv/founded_test.h"
 #include "kv/machine/state.h"
 #include "meta/state.h"
-#include "server/all_services.h"
+#include "server/services/all_services.h"
 #include "service/lock/state.h"
 #include "service/queue/state.h"
 #include "service/stream/state.h"

@@ -14,7 +14,7 @@
 #include "raft/message.h"
 #include "rpc/frame.h"
 #include "server/console/sample.h"
-#include "server/resp_harness_test.h"
+#include "server/services/resp_harness_test.h"
 #include "test/fuzz/input_test.h"
 
 namespace quorate::fuzz {

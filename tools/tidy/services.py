@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Generic code must not name a service, but loop over the list in server/all_services.h.
+"""Generic code must not name a service, but loop over the list in server/services/all_services.h.
 
 A file names a service if it includes its headers, or uses its number or its namespace.
 """
@@ -22,18 +22,18 @@ GENERIC = (
 # The hand-written commands of the services are the exception within these folders.
 SERVICE_COMMANDS = "programs/cli/commands/"
 # A server file may name the service that it is named after. These files may name any service.
-LISTS = ("src/server/all_", "src/server/node_runtime.")
+LISTS = ("src/server/services/all_", "src/server/node_runtime.")
 # Maps (service, place) to the reason why the server's code there needs that service.
 FOUNDATIONS = {
     ("kv", "src/server/access/node_authenticator."): "the home of a user is a keyspace",
     ("kv", "src/server/backup/backups."): "a restore obeys the memory limit of keys",
-    ("kv", "src/server/provisioning_spec."): "the file declares keyspaces",
-    ("kv", "src/server/default_keyspace_binder."): "it tells the API of keys where they are",
-    ("kv", "src/server/long_command_monitor."): "only Redis commands can run for long",
-    ("kv", "src/server/memory_monitor."): "keys are the only data that a node may evict",
-    ("kv", "src/server/spill_monitor."): "only the values of keys spill under the memory limit",
-    ("kv", "src/server/cache_service_host."): "a cache region holds the keys of a keyspace",
-    ("kv", "src/server/resp_"): "a command of Redis is a transaction on keys",
+    ("kv", "src/server/config/provisioning_spec."): "the file declares keyspaces",
+    ("kv", "src/server/services/default_keyspace_binder."): "it tells the API of keys where they are",
+    ("kv", "src/server/monitors/long_command_monitor."): "only Redis commands can run for long",
+    ("kv", "src/server/monitors/memory_monitor."): "keys are the only data that a node may evict",
+    ("kv", "src/server/monitors/spill_monitor."): "only the values of keys spill under the memory limit",
+    ("kv", "src/server/services/cache_service_host."): "a cache region holds the keys of a keyspace",
+    ("kv", "src/server/services/resp_"): "a command of Redis is a transaction on keys",
     ("kv", "src/server/console/sampler."): "the same",
 }
 

@@ -7,8 +7,8 @@
 #include "base/codec.h"
 #include "base/when_all.h"
 #include "server/console/sample.h"
-#include "server/quorum_risks.h"
-#include "server/set_metric.h"
+#include "server/monitors/quorum_risks.h"
+#include "server/monitors/set_metric.h"
 
 namespace quorate::server {
 namespace {

@@ -5,8 +5,8 @@
 #include <optional>
 #include <utility>
 
-#include "server/all_services.h"
 #include "server/console/services.h"
+#include "server/services/all_services.h"
 
 namespace quorate::server {
 

@@ -7,9 +7,9 @@
 
 #include "http/arguments.h"
 #include "http/json.h"
-#include "server/cache_service_host.h"
 #include "server/console/leadership_transfer.h"
 #include "server/console/services.h"
+#include "server/services/cache_service_host.h"
 
 namespace quorate::server {
 

@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/text.h"
-#include "server/all_services.h"
+#include "server/services/all_services.h"
 
 namespace quorate::server {
 

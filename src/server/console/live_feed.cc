@@ -6,8 +6,8 @@
 
 #include "http/arguments.h"
 #include "http/json.h"
-#include "server/all_services.h"
 #include "server/console/services.h"
+#include "server/services/all_services.h"
 
 namespace quorate::server {
 

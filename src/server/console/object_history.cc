@@ -5,7 +5,7 @@
 #include <span>
 #include <utility>
 
-#include "server/all_services.h"
+#include "server/services/all_services.h"
 
 namespace quorate::server {
 namespace {

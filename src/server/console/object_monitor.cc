@@ -6,8 +6,8 @@
 
 #include "base/when_all.h"
 #include "http/arguments.h"
-#include "server/all_services.h"
 #include "server/console/sample.h"
+#include "server/services/all_services.h"
 #include "verb/bytes.h"
 #include "verb/permit.h"
 

@@ -73,9 +73,9 @@ inline constexpr uint8_t kSlowLogRequestTag = 11;  // returns a JSON array
 inline constexpr uint8_t kInterruptRequestTag = 12;
 inline constexpr uint8_t kSkipVoteRequestTag = 13;    // server/skip_voting.h
 inline constexpr uint8_t kReplyPieceRequestTag = 14;  // resp/client/large_replies.h
-inline constexpr uint8_t kLeadersRequestTag = 15;     // server/outage_tracker.h
+inline constexpr uint8_t kLeadersRequestTag = 15;     // server/monitors/outage_tracker.h
 inline constexpr uint8_t kObjectsRequestTag = 16;     // object_monitor.h
-// The value 4 is taken by kCacheStatsRequestTag (server/cache_service_host.h).
+// The value 4 is taken by kCacheStatsRequestTag (server/services/cache_service_host.h).
 
 struct SampleRequest {
   Stamp started_at;         // the asked node's start time, since event numbers restart with it

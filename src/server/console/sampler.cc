@@ -10,8 +10,8 @@
 #include "redis/command.h"
 #include "resp/client/client.h"
 #include "resp/frontend.h"
-#include "server/all_services.h"
 #include "server/console/services.h"
+#include "server/services/all_services.h"
 #include "verb/schema.h"
 
 namespace quorate::server {

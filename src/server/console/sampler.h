@@ -22,7 +22,7 @@
 #include "os/disk.h"
 #include "server/console/event_detector.h"
 #include "server/console/sample.h"
-#include "server/long_command_monitor.h"
+#include "server/monitors/long_command_monitor.h"
 
 namespace quorate::resp {
 class Frontend;

@@ -3,7 +3,7 @@
 
 #include <utility>
 
-#include "server/all_services.h"
+#include "server/services/all_services.h"
 
 namespace quorate::server {
 namespace {

@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/monitors/spill_monitor.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "kv/machine/state.h"
+#include "server/monitors/set_metric.h"
+
+namespace quorate::server {
+namespace {
+
+// The first format level whose releases can all spill the values of keys.
+constexpr uint8_t kSpillLevel = 5;
+// The default spill limit, as a multiple of the memory limit.
+constexpr uint64_t kSpillLimitFactor = 10;
+constexpr Duration kSpillRetryInterval = Duration::seconds(1);
+
+uint64_t excess_of(uint64_t bytes, uint64_t limit) { return bytes - std::min(bytes, limit); }
+
+}  // namespace
+
+// A snapshot has the eviction policies after some of their keys. A full cache must not spill while
+// it is loaded, so only the memory limit itself applies here.
+void SpillMonitor::prepare(const Config& config, uint64_t memory_bytes_max,
+                           state::TableSpillBudget& budget) {
+  if (config.spill_max == 0) {
+    return;
+  }
+  budget.bytes_max = memory_bytes_max;
+  if (config.spill_memory_percent == 0) {
+    budget.include_small_records();
+    budget.bytes_max = 0;
+  }
+}
+
+uint64_t SpillMonitor::update(uint64_t unevictable_bytes, uint64_t memory_bytes_max, Instant now) {
+  const std::vector<GroupId> groups = deps_.node.group_ids();
+  update_limit(memory_bytes_max, measure(groups));
+  retry_failed_writes(now);
+  state::TableSpillBudget& budget = deps_.budget;
+  const uint64_t spill_room = excess_of(spilled_bytes_max_, spilled_bytes_);
+  if (deps_.config.spill_max != 0) {
+    const uint64_t other_bytes = excess_of(unevictable_bytes, budget.memory_bytes);
+    const uint64_t percent = deps_.config.spill_memory_percent;
+    budget.bytes_max = percent == 0 ? 0 : excess_of(memory_bytes_max, other_bytes);
+    budget.target_bytes = budget.bytes_max;
+    if (spill_room > 0) {
+      // The tables can spill many megabytes before the next update, so the target must not ask for
+      // more than the room. Beyond it, the buffers of their writes would count as fixed memory.
+      budget.target_bytes =
+          std::max(excess_of(memory_bytes_max / 100 * percent, other_bytes),
+                   std::min(excess_of(budget.memory_bytes, spill_room), budget.bytes_max));
+    }
+  }
+  for (const GroupId id : groups) {
+    if (node::Group& group = *deps_.node.group(id);
+        budget.memory_bytes > budget.target_bytes && group.machine().wants_compaction()) {
+      group.wake(now);  // an idle group gets no ticks
+    }
+  }
+  const uint64_t movable_bytes =
+      budget.blocks.has_failed_write ? 0 : budget.spillable_bytes + budget.blocks.writing_bytes;
+  const uint64_t spillable_bytes = std::min({movable_bytes, unevictable_bytes, spill_room});
+  publish_metrics(spillable_bytes);
+  return unevictable_bytes - spillable_bytes + excess_of(spilled_bytes_, spilled_bytes_max_);
+}
+
+uint64_t SpillMonitor::measure(const std::vector<GroupId>& groups) {
+  uint64_t all_bytes = 0;
+  spilled_bytes_ = 0;
+  for (const GroupId id : groups) {
+    const state::GroupMachine& machine = deps_.node.group(id)->machine();
+    all_bytes += machine.spilled_bytes();
+    if (const auto* const keys =
+            state::machine_cast<kv::State>(machine.service(state::ServiceId::kKv))) {
+      keys->report_to_spill_budget();
+      spilled_bytes_ += keys->spilled_bytes();
+    }
+  }
+  // A restore in progress may exceed the spill limit, but the previous release must be able to load
+  // it.
+  if (deps_.node.active_level() < kSpillLevel) {
+    spilled_bytes_ = deps_.budget.blocks.file_bytes;
+  }
+  return excess_of(all_bytes, spilled_bytes_);
+}
+
+// If the disk loses room, the limit does not fall below what has already been spilled within it.
+// That would refuse the writes of the workers too, and not only those of the producers.
+void SpillMonitor::update_limit(uint64_t memory_bytes_max, uint64_t other_file_bytes) {
+  const Config& config = deps_.config;
+  if (deps_.node.active_level() < kSpillLevel) {
+    spilled_bytes_max_ = 0;
+  } else if (config.spill_max.has_value()) {
+    spilled_bytes_max_ = *config.spill_max / config.processes;
+  } else {
+    const uint64_t room = excess_of(disk_room_, memory_bytes_max + other_file_bytes);
+    spilled_bytes_max_ = std::min(kSpillLimitFactor * memory_bytes_max,
+                                  std::max(room, std::min(spilled_bytes_max_, spilled_bytes_)));
+  }
+}
+
+void SpillMonitor::retry_failed_writes(Instant now) {
+  state::SpillBudget& blocks = deps_.budget.blocks;
+  if (std::exchange(was_failing_, blocks.has_failed_write) != blocks.has_failed_write) {
+    deps_.log.warning("disk",
+                      {{"message", blocks.has_failed_write
+                                       ? "spill files cannot be written, so values stay in memory"
+                                       : "spill files can be written again"}});
+  }
+  if (blocks.has_failed_write && now >= next_retry_at_) {
+    next_retry_at_ = now + kSpillRetryInterval;
+    blocks.retry_bytes = 0;
+  }
+}
+
+void SpillMonitor::publish_metrics(uint64_t spillable_bytes) const {
+  Metrics& metrics = deps_.metrics;
+  set_gauge(metrics, "quorate_state_spillable_bytes",
+            "The part of quorate_state_bytes that can still move to disk.", spillable_bytes);
+  set_gauge(metrics, "quorate_state_spilled_bytes",
+            "Values of keys that this node has moved from memory to disk.", spilled_bytes_);
+  set_gauge(metrics, "quorate_state_spilled_max_bytes",
+            "Limit for quorate_state_spilled_bytes, above which the memory fills up.",
+            spilled_bytes_max_);
+  set_counter(metrics, "quorate_state_cold_reads_total", "Reads of values that are on disk.",
+              deps_.budget.blocks.reads);
+  set_counter(metrics, "quorate_state_blocking_reads_total",
+              "Cold reads that missed the page cache, and blocked the event loop.",
+              deps_.budget.blocks.blocking_reads);
+}
+
+}  // namespace quorate::server
