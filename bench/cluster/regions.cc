@@ -9,6 +9,7 @@
 #include <atomic>
 #include <thread>
 
+#include "base/format.h"
 #include "base/prng.h"
 #include "bench/common/benches.h"
 #include "bench/common/http.h"
@@ -109,10 +110,9 @@ class MultiRegionBench {
           return Words{"READ", "EVENTUAL", "STRLEN", "bulk" + std::to_string(key)};
         },
         ":100000");
-    add_row({"rebuild",
-             "an empty node gets " + std::to_string(keys / 10) + " MB, under 3 MB/s of writes",
+    add_row({"rebuild", str_format("an empty node gets {} MB, under 3 MB/s of writes", keys / 10),
              seconds, "s", 3 + 0.1 * round_trip_ms_, BetterDirection::kLower,
-             std::to_string(written / 10) + " MB were written"},
+             str_format("{} MB were written", written / 10)},
             {"values at the new node", found, keys});
   }
 
@@ -124,7 +124,7 @@ class MultiRegionBench {
   void add_row(ReportRow row, const WorkloadEvidence& evidence) {
     const std::string round_trip = std::to_string(static_cast<int>(round_trip_ms_));
     row.id = "r" + round_trip + "_" + row.id;
-    row.description = "R = " + round_trip + " ms: " + row.description;
+    row.description = str_format("R = {} ms: {}", round_trip, row.description);
     report_.add(std::move(row), evidence);
   }
 
@@ -169,7 +169,7 @@ class MultiRegionBench {
       }
       std::this_thread::sleep_for(std::chrono::duration<double, std::milli>(kGapMillis));
     }
-    add_row({id, words[0] + " " + words[1] + " at another node, served locally",
+    add_row({id, str_format("{} {} at another node, served locally", words[0], words[1]),
              100 * local / (local + slow), "%", 90, BetterDirection::kHigher, ""},
             {"values read", found, reads});
   }

@@ -11,6 +11,7 @@
 #include <numeric>
 #include <thread>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/prng.h"
 #include "bench/common/benches.h"
@@ -224,7 +225,7 @@ void measure_sizes(Report& report, const Arguments& arguments, const std::string
   for (const uint32_t nodes : arguments.by_mode(Sizes{3, 5, 7, 9}, Sizes{3, 9}, Sizes{3})) {
     ScalingBench bench(arguments, directory, nodes);
     const std::string id = "nodes" + std::to_string(nodes) + "_";
-    const std::string description = std::to_string(nodes) + " nodes: ";
+    const std::string description = str_format("{} nodes: ", nodes);
     (void)bench.measure(
         &ScalingBench::run_pipelined_sets);  // an unreported first run creates the keys
     if (nodes == 3) {
@@ -238,12 +239,12 @@ void measure_sizes(Report& report, const Arguments& arguments, const std::string
     const double predicted = 1e6 / baseline_cpu_us * groups / std::ceil(groups / nodes);
     report.add({id + "formula", description + "error of the predicted capacity",
                 100 * std::abs(predicted / set_result.per_busiest_cpu_second - 1), "%", 35,
-                BetterDirection::kLower, "it predicts " + std::to_string(std::lround(predicted))},
+                BetterDirection::kLower, str_format("it predicts {}", std::lround(predicted))},
                set_result.evidence);
     for (const auto& [name, load] : kScaledLoads) {
       const ScalingResult result = bench.measure(load);
-      report.add({id + name, description + name + ", clients ask any node", result.per_second, "/s",
-                  HUGE_VAL, BetterDirection::kHigher, cost_note(result)},
+      report.add({id + name, str_format("{}{}, clients ask any node", description, name),
+                  result.per_second, "/s", HUGE_VAL, BetterDirection::kHigher, cost_note(result)},
                  result.evidence);
     }
   }
@@ -282,7 +283,7 @@ void measure_idle_nodes(Report& report, const Arguments& arguments, const std::s
   wait_for("the metrics of all nodes", [&] { return (after = cpu_seconds()).size() == nodes; });
   const double cpu_seconds_used =
       std::reduce(after.begin(), after.end()) - std::reduce(before.begin(), before.end());
-  report.add({"idle", std::to_string(nodes) + " idle nodes together",
+  report.add({"idle", str_format("{} idle nodes together", nodes),
               cpu_seconds_used / duration.count(), "cores", 1, BetterDirection::kLower, ""},
              {"nodes that report", after.size(), nodes});
 }

@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "bench/common/http.h"
 
 namespace quorate::bench {
@@ -66,8 +67,9 @@ class GrpcChannel {
   std::string_view call(const std::string& method, const std::string& message) {
     request_bytes_ = std::exchange(pending_acks_, {});
     if (stream_id_ == 1) {
-      request_bytes_ = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(kSettings, 0, 0, "") +
-                       frame(kWindowUpdate, 0, 0, big_endian(1 << 30));
+      request_bytes_ =
+          str_format("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n{}{}", frame(kSettings, 0, 0, ""),
+                     frame(kWindowUpdate, 0, 0, big_endian(1 << 30)));
     }
     // In HPACK's static table, 0x83 stands for ":method: POST" and 0x86 for ":scheme: http".
     std::string headers = "\x83\x86" + header(":path", method);

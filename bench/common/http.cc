@@ -5,6 +5,7 @@
 
 #include <cstdlib>
 
+#include "base/format.h"
 #include "bench/common/link.h"
 #include "bench/common/report.h"
 
@@ -57,7 +58,7 @@ std::string_view http_body(std::string_view response) {
 std::string http_call(uint16_t port, const std::string& request) {
   const std::string response = http_exchange(port, request);
   if (!response.starts_with(kOkStatusLine)) {
-    fail(request.substr(0, request.find('\r')) + " got the response " + response);
+    fail(str_format("{} got the response {}", request.substr(0, request.find('\r')), response));
   }
   return std::string(http_body(response));
 }
@@ -74,7 +75,7 @@ std::string http_retry(const std::vector<uint16_t>& ports, const std::string& re
 
 uint64_t json_number(const std::string& json, const std::string& field) {
   const size_t at = json.find("\"" + field + "\":");
-  require(at != std::string::npos, "there is no field " + field + " in " + json);
+  require(at != std::string::npos, str_format("there is no field {} in {}", field, json));
   return std::strtoull(json.c_str() + at + field.size() + 3, nullptr, 10);
 }
 

@@ -16,6 +16,7 @@
 #include <cstdlib>
 #include <thread>
 
+#include "base/format.h"
 #include "bench/common/report.h"
 
 namespace quorate::bench {
@@ -162,7 +163,7 @@ std::string RedisClient::try_call(const Words& words) {
 
 uint64_t RedisClient::call_for_number(const Words& words) {
   const std::string response = call(words);
-  require(response[0] == ':', words[0] + " got the response " + response);
+  require(response[0] == ':', str_format("{} got the response {}", words[0], response));
   return std::strtoull(response.c_str() + 1, nullptr, 10);
 }
 

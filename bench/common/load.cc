@@ -8,6 +8,7 @@
 #include <cstdlib>
 #include <filesystem>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/prng.h"
 #include "bench/common/benches.h"
@@ -293,16 +294,17 @@ std::string LoadResult::summary() const {
     return rounded(static_cast<double>(latency.quantile(ppm)) / 1000.0, 0);
   };
   const auto count = static_cast<double>(keys_written);
-  return "p50 " + micros(500'000) + " p99 " + micros(990'000) + " p99.9 " + micros(999'000) +
-         " us; cpu " + rounded(cpu_seconds * 1e6 / count, 2) + " s per million; syncs " +
-         rounded(static_cast<double>(syncs) / count, 4) + " per op";
+  return str_format("p50 {} p99 {} p99.9 {} us; cpu {} s per million; syncs {} per op",
+                    micros(500'000), micros(990'000), micros(999'000),
+                    rounded(cpu_seconds * 1e6 / count, 2),
+                    rounded(static_cast<double>(syncs) / count, 4));
 }
 
 void require_write_ok(const Status& status, std::string_view response) {
   Reader reader(response);
   const Status outcome = status.ok() ? state::decode_status(reader) : status;
   if (!outcome.ok()) {
-    fail("a request failed: " + outcome.to_string());
+    fail(str_format("a request failed: {}", outcome.to_string()));
   }
 }
 

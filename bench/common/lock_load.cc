@@ -10,6 +10,7 @@
 #include <chrono>
 #include <deque>
 
+#include "base/format.h"
 #include "base/prng.h"
 #include "bench/common/http.h"
 #include "bench/common/link.h"
@@ -198,7 +199,7 @@ class LockLoad {
     if (options_.domains == 1) {
       return "";
     }
-    return " DOMAIN " + std::to_string(worker.resource % options_.domains);
+    return str_format(" DOMAIN {}", worker.resource % options_.domains);
   }
 
   void acquire(LockClient& worker) {
@@ -217,10 +218,10 @@ class LockLoad {
       worker.resource = static_cast<uint32_t>(prng_.below(options_.resources));
     }
     if (options_.protocol == LockProtocol::kResp) {
-      send_request(worker, "LOCK.ACQUIRE " + lock_name_of(worker) +
-                               (worker.shared ? " SHARED " : " EXCLUSIVE ") + owner_of(worker) +
-                               " LEASE " + std::to_string(kLeaseMillis) + " WAIT " +
-                               std::to_string(kWaitMillis) + domain_of(worker) + "\r\n");
+      send_request(worker,
+                   str_format("LOCK.ACQUIRE {}{}{} LEASE {} WAIT {}{}\r\n", lock_name_of(worker),
+                              worker.shared ? " SHARED " : " EXCLUSIVE ", owner_of(worker),
+                              kLeaseMillis, kWaitMillis, domain_of(worker)));
     } else {
       send_request(worker, http_request("POST", "/v1/locks/" + lock_name_of(worker) + "/acquire",
                                         R"({"owner":")" + owner_of(worker) + R"(","mode":")" +
@@ -235,8 +236,8 @@ class LockLoad {
     resources_[worker.resource].released_at = Time::now();
     worker.releasing = true;
     if (options_.protocol == LockProtocol::kResp) {
-      send_request(worker, "LOCK.RELEASE " + lock_name_of(worker) + " " + owner_of(worker) +
-                               domain_of(worker) + "\r\n");
+      send_request(worker, str_format("LOCK.RELEASE {} {}{}\r\n", lock_name_of(worker),
+                                      owner_of(worker), domain_of(worker)));
     } else {
       send_request(worker, http_request("POST", "/v1/locks/" + lock_name_of(worker) + "/release",
                                         R"({"owner":")" + owner_of(worker) + "\"}"));

@@ -24,6 +24,7 @@
 #include <vector>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "bench/common/http.h"
 #include "bench/common/link.h"
@@ -537,7 +538,7 @@ RabbitCluster::RabbitCluster(const std::string& directory)
 // epmd outlives the nodes, so it must be stopped separately.
 RabbitCluster::~RabbitCluster() {
   processes_.clear();
-  (void)shell_output("ERL_EPMD_PORT=" + epmd_port_ + " epmd -kill 2>/dev/null");
+  (void)shell_output(str_format("ERL_EPMD_PORT={} epmd -kill 2>/dev/null", epmd_port_));
 }
 
 NatsCluster::NatsCluster(const std::string& directory) {

@@ -10,6 +10,7 @@
 #include <cstdlib>
 #include <utility>
 
+#include "base/format.h"
 #include "bench/common/http.h"
 #include "bench/common/link.h"
 
@@ -439,7 +440,7 @@ constexpr std::string_view kConsumer = "bench";
 constexpr const char* kWaitNanos = "20000000000";
 
 std::string publish(const std::string& subject, std::string_view reply, std::string_view body) {
-  std::string text = "PUB " + subject + " ";
+  std::string text = str_format("PUB {} ", subject);
   text.append(reply).append(reply.empty() ? "" : " ");
   return text.append(std::to_string(body.size()))
       .append(kNatsLineEnd)

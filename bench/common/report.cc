@@ -16,6 +16,8 @@
 #include <limits>
 #include <sstream>
 
+#include "base/format.h"
+
 namespace quorate::bench {
 
 void fail(std::string_view reason) {
@@ -35,7 +37,7 @@ void require(bool condition, std::string_view message) {
 WorkloadEvidence::WorkloadEvidence(std::string_view description, uint64_t found, uint64_t expected)
     : text_(std::to_string(found) + " " + std::string(description)) {
   require(expected > 0, "nothing to verify: the workload produced 0 " + std::string(description));
-  require(found == expected, text_ + ", but " + std::to_string(expected) + " were expected");
+  require(found == expected, str_format("{}, but {} were expected", text_, expected));
 }
 
 namespace {
@@ -181,7 +183,7 @@ void Report::print_header() const {
 }
 
 void Report::add(ReportRow row, const WorkloadEvidence& evidence) {
-  require(std::isfinite(row.value), "the row " + row.id + " has no value");
+  require(std::isfinite(row.value), str_format("the row {} has no value", row.id));
   row.evidence = evidence.text();
   const bool has_target = std::isfinite(row.target);
   const char* sign = "";

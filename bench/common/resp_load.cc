@@ -5,6 +5,8 @@
 #include <cstdio>
 #include <utility>
 
+#include "base/format.h"
+
 namespace quorate::bench {
 namespace {
 
@@ -51,8 +53,8 @@ class RespLoadGenerator final : public LoadGenerator {
         return ResponseParseStatus::kIncomplete;
       }
       if (!response.starts_with(workload_.expected_prefix)) {
-        fail(workload_.words[0] +
-             " got an unexpected response: " + std::string(response.substr(0, size)));
+        fail(str_format("{} got an unexpected response: {}", workload_.words[0],
+                        response.substr(0, size)));
       }
       response.remove_prefix(size);
     }

@@ -15,6 +15,7 @@
 #include <thread>
 #include <vector>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "bench/common/bare.h"
 #include "bench/common/benches.h"
@@ -201,8 +202,8 @@ class SteadyWriter {
     const auto millis = [this](uint32_t ppm) {
       return std::to_string(latency_.quantile(ppm) / 1'000'000);
     };
-    return std::to_string(writes_) + " puts one by one, p50 " + millis(500'000) + " p99 " +
-           millis(990'000) + " longest " + millis(1'000'000) + " ms";
+    return str_format("{} puts one by one, p50 {} p99 {} longest {} ms", writes_, millis(500'000),
+                      millis(990'000), millis(1'000'000));
   }
 
  private:
@@ -265,7 +266,7 @@ void CoreBench::measure_failover() {
     host.run_for(duration_by_mode(800, 300));
   }
   const LatencyPercentiles latency = percentiles_of(micros);
-  const std::string note = std::to_string(kills) + " kills, election 150-300 ms";
+  const std::string note = str_format("{} kills, election 150-300 ms", kills);
   const WorkloadEvidence evidence = verify_keys(host, cluster.written_keys, cluster.value);
   add({"failover_p50", "leader killed (-9), until the client's first committed write, p50",
        latency.p50_us / 1000, "ms", 450, BetterDirection::kLower, note},
@@ -296,7 +297,7 @@ void CoreBench::measure_idle() {
   std::this_thread::sleep_for(std::chrono::milliseconds(arguments_.by_mode(10'000, 1'200, 10)));
   const std::chrono::duration<double> elapsed = std::chrono::steady_clock::now() - started_at;
   const double cores_per_node = (large.cpu_seconds() - before) / 3 / elapsed.count();
-  const std::string note = std::to_string(groups) + " groups";
+  const std::string note = str_format("{} groups", groups);
   const WorkloadEvidence evidence = write_and_read(large);
   add({"idle_groups_cpu", "idle groups on 3 nodes, share of one core per node",
        cores_per_node * 100, "%", 2, BetterDirection::kLower, note},
@@ -322,7 +323,7 @@ void CoreBench::measure_restart() {
   const double seconds =
       static_cast<double>((cluster.host->clock.now() - started_at).micros()) / 1e6;
   add({"restart_s", "restart of all 3 killed nodes, until every group serves a linearizable read",
-       seconds, "s", 2, BetterDirection::kLower, std::to_string(keys) + " keys of 100 B"},
+       seconds, "s", 2, BetterDirection::kLower, str_format("{} keys of 100 B", keys)},
       evidence);
 }
 
@@ -370,8 +371,9 @@ void CoreBench::measure_catch_up() {
                 static_cast<double>(stored_bytes) / 1e6, writer.summary().c_str());
   const double target = 15.0 * megabytes / 1024;
   add({"catchup_s",
-       "time for a third node to join and replicate " + std::to_string(megabytes) +
-           " MB as a voter of every group (target: 15 s per 1,024 MB)",
+       str_format("time for a third node to join and replicate {} MB as a voter of every group "
+                  "(target: 15 s per 1,024 MB)",
+                  megabytes),
        seconds, "s", target, BetterDirection::kLower, note},
       verify_keys(joining, cluster.written_keys, cluster.value,
                   {state::Consistency::kEventual, {}}));

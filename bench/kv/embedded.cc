@@ -14,6 +14,7 @@
 #include <random>
 #include <thread>
 
+#include "base/format.h"
 #include "bench/common/bare.h"
 #include "bench/common/benches.h"
 #include "quorate/database.h"
@@ -342,9 +343,8 @@ class EmbeddedBench {
         ++found;
       }
     }
-    add_row(name,
-            std::to_string(caller_count) + " in flight, in batches of " + std::to_string(batch),
-            rates, {"keys read back", found, samples});
+    add_row(name, str_format("{} in flight, in batches of {}", caller_count, batch), rates,
+            {"keys read back", found, samples});
   }
 
   void add_row(const std::string& name, const std::string& description,

@@ -13,6 +13,7 @@
 #include <tuple>
 #include <vector>
 
+#include "base/format.h"
 #include "bench/common/bare.h"
 #include "bench/common/benches.h"
 #include "bench/common/etcd.h"
@@ -213,7 +214,7 @@ class LockBench {
         longest_ms = std::max(longest_ms, elapsed_ms.value_or(0));
       }
       report_.add(
-          {id, std::string("provoked deadlocks in ") + description + ": longest time to detect one",
+          {id, str_format("provoked deadlocks in {}: longest time to detect one", description),
            longest_ms, "ms", 100, BetterDirection::kLower, ""},
           {"deadlocks resolved", resolved, static_cast<uint64_t>(attempts)});
     }

@@ -10,6 +10,7 @@
 #include <string>
 #include <vector>
 
+#include "base/format.h"
 #include "bench/common/benches.h"
 #include "bench/common/http.h"
 #include "bench/common/peers.h"
@@ -238,7 +239,7 @@ class QueueBench {
     report_.add(
         {"queue_cpu_" + row.id, "CPU time of all nodes for a message: " + row.description,
          median(row.cpu_us_per_run) / median(base.cpu_us_per_run), "x", row.target,
-         BetterDirection::kLower, std::to_string(std::lround(median(row.cpu_us_per_run))) + " us"},
+         BetterDirection::kLower, str_format("{} us", std::lround(median(row.cpu_us_per_run)))},
         {"messages delivered", row.delivered, row.sent});
   }
 
@@ -328,11 +329,11 @@ class QueueBench {
                   quantile_millis(quorate_result.enqueue_latency, kP50Ppm),
                   quantile_millis(broker_result.enqueue_latency, kP50Ppm),
                   broker_result.evidence().text().c_str());
-    report_.add({title.id,
-                 std::string("against ") + title.description + ", same run, in batches of up to 32",
-                 quorate_result.per_second() / broker_result.per_second(), "x", 1.5,
-                 BetterDirection::kHigher, note},
-                quorate_result.evidence());
+    report_.add(
+        {title.id, str_format("against {}, same run, in batches of up to 32", title.description),
+         quorate_result.per_second() / broker_result.per_second(), "x", 1.5,
+         BetterDirection::kHigher, note},
+        quorate_result.evidence());
   }
 
   // Kills the leader of one queue under load, and measures the longest pause in deliveries.

@@ -12,6 +12,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "bench/common/benches.h"
 #include "bench/common/http.h"
 #include "bench/common/peers.h"
@@ -251,7 +252,7 @@ class RedundancyBench {
         run_closed_loop({port}, kClientCount,
                         {.seconds = seconds, .per_second = static_cast<double>(rate)}, clients);
       }
-      add(std::to_string(rate), std::to_string(rate) + " tasks a second: the busiest node",
+      add(std::to_string(rate), str_format("{} tasks a second: the busiest node", rate),
           meter.read());
     }
   }
@@ -266,7 +267,7 @@ class RedundancyBench {
           std::clamp<uint64_t>(arguments_.operations * 10 / size, 1, arguments_.operations);
       const ThroughputResult result =
           run_load(1, requests, [&](size_t) { return make_submit_request(size); });
-      add(std::to_string(size), "one client submits batches of " + std::to_string(size) + " tasks",
+      add(std::to_string(size), str_format("one client submits batches of {} tasks", size),
           {{"rate", result.per_second * static_cast<double>(size), "/s"},
            {"p50", result.median_millis, "ms"}});
     }
@@ -275,7 +276,7 @@ class RedundancyBench {
   void measure_connections() {
     const std::string request = http_request("GET", list_path());
     for (const uint32_t size : {10U, 50U, 100U}) {
-      add(std::to_string(size), "queries on " + std::to_string(size) + " persistent connections",
+      add(std::to_string(size), str_format("queries on {} persistent connections", size),
           run_load(size, [&request](size_t) { return request; }).values());
     }
   }
@@ -284,7 +285,7 @@ class RedundancyBench {
     for (const uint32_t clients : {100U, 500U, 1'000U, 5'000U, 10'000U}) {
       const ThroughputResult result = run_load(arguments_.by_mode(clients, clients, clients / 100),
                                                [&](size_t) { return make_submit_request(1); });
-      add(std::to_string(clients), std::to_string(clients) + " clients submit tasks",
+      add(std::to_string(clients), str_format("{} clients submit tasks", clients),
           {{"p50", result.median_millis, "ms"}});
     }
   }
@@ -299,7 +300,7 @@ class RedundancyBench {
   void measure_memory() {
     for (const uint64_t tasks : {0U, 1'000U, 10'000U, 100'000U}) {
       submit_tasks_up_to(tasks);
-      add(std::to_string(tasks), "the largest node with " + std::to_string(tasks) + " tasks",
+      add(std::to_string(tasks), str_format("the largest node with {} tasks", tasks),
           {{"resident", store_->resident_mb(), "MB"}});
     }
   }
@@ -435,7 +436,8 @@ void measure_compaction(Report& report, const Arguments& arguments, const std::s
        store.metric(port, "quorate_node_snapshots_taken_total") * 1e5 /
            static_cast<double>(requests),
        "per 100k"}};
-  report.add_values(id, "a snapshot after " + size + " MiB of log", values, verify_workers(store));
+  report.add_values(id, str_format("a snapshot after {} MiB of log", size), values,
+                    verify_workers(store));
 }
 
 }  // namespace

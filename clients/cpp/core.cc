@@ -7,6 +7,7 @@
 #include <random>
 #include <set>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "clients/cpp/batching.h"
 #include "clients/http/tls.h"
@@ -109,7 +110,7 @@ Result<std::unique_ptr<ClientCore>> ClientCore::open(const ClientOptions& option
   for (const std::string& node : options.nodes) {
     const std::optional<Address> address = parse_address(node);
     if (!address.has_value()) {
-      return Status(Code::kInvalidArgument, "'" + node + "' is not host:port");
+      return Status(Code::kInvalidArgument, str_format("'{}' is not host:port", node));
     }
     seeds.push_back(*address);
   }
@@ -441,9 +442,8 @@ void ClientCore::retry(const RequestRef& request, const Status& status) {
       request->deadline - (request->is_write && !is_outcome_unknown ? pause / 2 : pause.zero());
   if (request->retry_at >= last_retry_at) {
     return complete_request(
-        request,
-        Status(is_outcome_unknown ? Code::kUnknownOutcome : Code::kUnavailable,
-               status.message() + ", after " + std::to_string(request->attempts) + " tries"));
+        request, Status(is_outcome_unknown ? Code::kUnknownOutcome : Code::kUnavailable,
+                        str_format("{}, after {} tries", status.message(), request->attempts)));
   }
   backing_off_.push_back(request);
 }
@@ -475,8 +475,8 @@ void ClientCore::sweep() {
       // depend on whether the deadline passed during an attempt or between two attempts.
       const Code fallback_code = request->attempts > 0 ? Code::kUnavailable : Code::kTimeout;
       complete_request(request, Status(is_outcome_unknown ? Code::kUnknownOutcome : fallback_code,
-                                       "no response in time, after " +
-                                           std::to_string(request->attempts + 1) + " tries"));
+                                       str_format("no response in time, after {} tries",
+                                                  request->attempts + 1)));
     } else if (request->block_time > kBlockingCallIdleTimeout && request->next_probe_at <= time) {
       probe(*request);
     }

@@ -4,6 +4,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/format.h"
 #include "clients/cpp/lock_state.h"
 
 namespace quorate {
@@ -217,8 +218,9 @@ Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<St
 Status LockSession::State::open_owner() {
   const Status owner_in_use(
       Code::kAlreadyExists,
-      "another session uses the name '" + options.owner +
-          "', or used it and its lease has not expired; set the option 'join' to share the name");
+      str_format("another session uses the name '{}', or used it and its lease has not expired; "
+                 "set the option 'join' to share the name",
+                 options.owner));
   Duration lease = options.lease;
   if (has_explicit_owner) {
     const Result<Duration> existing_lease = backend->lease();

@@ -16,6 +16,7 @@
 #include <boost/beast/version.hpp>
 #include <chrono>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/parse.h"
 #include "base/text.h"
@@ -39,7 +40,7 @@ std::string authorization_header(const Options& options) {
   if (options.user.empty()) {
     return "";
   }
-  return "Basic " + base64_encode(options.user + ":" + options.password);
+  return "Basic " + base64_encode(str_format("{}:{}", options.user, options.password));
 }
 
 // Returns the bytes of the HTTP request: its header and its body.
@@ -59,11 +60,11 @@ std::string make_request(const HttpRequest& http_request, const std::string& nod
   }
   request.body() = http_request.body;
   request.prepare_payload();
-  std::string bytes = http_request.method + " " + http_request.target + " HTTP/1.1\r\n";
+  std::string bytes = str_format("{} {} HTTP/1.1\r\n", http_request.method, http_request.target);
   for (const auto& field : request) {
     bytes.append(field.name_string()).append(": ").append(field.value()).append("\r\n");
   }
-  return bytes + "\r\n" + request.body();
+  return str_format("{}\r\n{}", bytes, request.body());
 }
 
 HttpResponse to_response(http::response<http::string_body> response, const std::string& node) {
@@ -134,7 +135,7 @@ class SocketConnection : public Connection {
         const bool is_tls = error.category() == asio::error::get_ssl_category();
         outcome.permanent_error = is_tls ? Code::kUnauthenticated : Code::kOk;
         if (is_tls) {
-          outcome.error_message = "TLS: " + error.message() + tls_failure_reason();
+          outcome.error_message = str_format("TLS: {}{}", error.message(), tls_failure_reason());
         } else {
           outcome.error_message = "cannot connect: " + error.message();
         }

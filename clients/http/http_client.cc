@@ -9,6 +9,7 @@
 #include <random>
 #include <thread>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "base/prng.h"
 #include "clients/http/connection.h"
@@ -74,7 +75,7 @@ Status status_of(const HttpResponse& response) {
       }
     }
   }
-  std::string text = "HTTP " + std::to_string(response.status) + " from " + response.node;
+  std::string text = str_format("HTTP {} from {}", response.status, response.node);
   const bool is_html = response.body.starts_with('<');
   if (!response.body.empty() && !is_html) {
     text += ": " + response.body;
@@ -108,8 +109,7 @@ void set_header(std::string_view name, std::string value, HttpRequest& request) 
 // gives up.
 void set_timeout_header(Duration attempt_timeout, HttpRequest& request) {
   const Duration timeout = attempt_timeout - std::min(attempt_timeout / 5, Duration::millis(500));
-  set_header(kTimeoutHeader, std::to_string(std::max<int64_t>(timeout.millis(), 1)) + "ms",
-             request);
+  set_header(kTimeoutHeader, str_format("{}ms", std::max<int64_t>(timeout.millis(), 1)), request);
 }
 
 // Sets the header with the time since the idempotency key was first used. If the cluster no longer
@@ -138,10 +138,10 @@ Status final_error(bool maybe_applied, const Status& last_error) {
 
 Status failure_of(const SendOutcome& outcome, const std::string& node) {
   if (outcome.permanent_error != Code::kOk) {
-    return Status(outcome.permanent_error, node + ": " + outcome.error_message);
+    return Status(outcome.permanent_error, str_format("{}: {}", node, outcome.error_message));
   }
   return Status(
-      Code::kUnavailable, node + ": " + outcome.error_message,
+      Code::kUnavailable, str_format("{}: {}", node, outcome.error_message),
       outcome.progress == SendProgress::kNotConnected ? Reason::kCannotConnect : Reason::kNone);
 }
 
@@ -453,8 +453,9 @@ Status resolve_node_urls(Options& options) {
     }
     const std::optional<Address> address = parse_address(text, default_port);
     if (!address.has_value()) {
-      return Status(Code::kInvalidArgument,
-                    "'" + node + "' is not HOST:PORT, http://HOST:PORT or https://HOST:PORT");
+      return Status(
+          Code::kInvalidArgument,
+          str_format("'{}' is not HOST:PORT, http://HOST:PORT or https://HOST:PORT", node));
     }
     node = address->text();
   }

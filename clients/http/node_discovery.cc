@@ -6,6 +6,7 @@
 #include <boost/json/value_to.hpp>
 #include <utility>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "clients/http/connection.h"
 
@@ -138,7 +139,8 @@ Result<std::vector<std::string>> fetch_redis_addresses(const Options& options) {
     }
   }
   if (addresses.empty()) {
-    return Status(Code::kUnavailable, "the node " + response->node + " knows no Redis port");
+    return Status(Code::kUnavailable,
+                  str_format("the node {} knows no Redis port", response->node));
   }
   return addresses;
 }

@@ -5,6 +5,7 @@
 #include <boost/json/serialize.hpp>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "clients/http/json_bytes.h"
 
@@ -136,7 +137,7 @@ RequestValue non_default_fields(const RequestFields& fields, const ExtraFields& 
 std::string query_text(const RequestValue& field) {
   switch (field.kind) {
     case Kind::kNumber: return std::to_string(field.number);
-    case Kind::kMillis: return std::to_string(field.number) + "ms";
+    case Kind::kMillis: return str_format("{}ms", field.number);
     case Kind::kFlag: return field.number != 0 ? "true" : "false";
     default: return field.text;
   }
@@ -236,7 +237,7 @@ void add_words(const RequestValue& tree, std::vector<std::string>& words) {
 
 }  // namespace
 
-ExtraFields wait_field(Duration wait) { return {{"wait", std::to_string(wait.millis()) + "ms"}}; }
+ExtraFields wait_field(Duration wait) { return {{"wait", str_format("{}ms", wait.millis())}}; }
 
 HttpRequest make_http_request(const verb::Verb& verb, const RequestFields& fields,
                               HttpRequest request, const ExtraFields& extra_fields) {
@@ -278,8 +279,8 @@ std::vector<std::string> to_redis_command(std::string_view service, const verb::
     return find_placeholder(verb.http, field.name) != std::string::npos;
   });
   std::vector<std::string> words = {
-      upper_case(service) + "." +
-      upper_case(verb.command_name.empty() ? verb.name : verb.command_name)};
+      str_format("{}.{}", upper_case(service),
+                 upper_case(verb.command_name.empty() ? verb.name : verb.command_name))};
   add_words(tree, words);
   return words;
 }

@@ -5,6 +5,7 @@
 #include <boost/json/serialize.hpp>
 #include <filesystem>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/cli/requests.h"
 
@@ -72,7 +73,7 @@ Result<Archive> Archive::open(const std::string& directory) {
     archive.last_number = std::max(archive.last_number, base + log);
   }
   if (error) {
-    return Status(Code::kNotFound, "cannot read " + directory + ": " + error.message());
+    return Status(Code::kNotFound, str_format("cannot read {}: {}", directory, error.message()));
   }
   return archive;
 }

@@ -8,6 +8,7 @@
 #include <filesystem>
 #include <thread>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/backup/plan.h"
 #include "programs/cli/requests.h"
@@ -225,8 +226,9 @@ Status Archiver::copy_log() {
           fetch_log_page(context_, url, group, index, target_->indexes[group]);
       if (page.status().code() == Code::kPreconditionFailed ||
           page.status().code() == Code::kCorrupted) {
-        record_gap("the archive has a gap after " + format_time(written_status_.position.at_ms) +
-                   ": " + page.status().message());
+        record_gap(str_format("the archive has a gap after {}: {}",
+                              format_time(written_status_.position.at_ms),
+                              page.status().message()));
         return Status::success();
       }
       RETURN_IF_ERROR(page);
@@ -328,8 +330,8 @@ Status Archiver::copy_base() {
     RETURN_IF_ERROR(is_complete);
     if (*is_complete) {
       newest_base_at_ms_ = base_job_->at_ms();
-      log_event("base", base_path_ + ", " + format_size(base_job_->bytes()) + ", as of " +
-                            format_time(newest_base_at_ms_));
+      log_event("base", str_format("{}, {}, as of {}", base_path_, format_size(base_job_->bytes()),
+                                   format_time(newest_base_at_ms_)));
       base_job_.reset();
       (void)context_.call({.method = "POST", .target = "/cluster/backups"});
     }
@@ -379,7 +381,8 @@ Status Archiver::prune() {
 
 void Archiver::log_event(const std::string& event, const std::string& text) {
   const boost::json::object line = {{"event", event}, {"text", text}};
-  context_.print((context_.json() ? boost::json::serialize(line) : event + ": " + text) + "\n");
+  context_.print(
+      (context_.json() ? boost::json::serialize(line) : str_format("{}: {}", event, text)) + "\n");
 }
 
 }  // namespace quorate::cli

@@ -8,6 +8,7 @@
 #include <boost/json/serialize.hpp>
 #include <filesystem>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/backup/archiver.h"
 #include "programs/backup/backup_job.h"
@@ -28,9 +29,10 @@ template <ExitCode (*kRun)(CommandContext&)>
 ExitCode require_local_path(CommandContext& context) {
   const std::string& path = context.arguments().words[0];
   if (path.contains("://")) {
-    return context.usage_error("'" + path +
-                               "' is not a local path. Use - and a pipe, for example: quorate "
-                               "backup - | aws s3 cp - s3://bucket/monday.qb");
+    return context.usage_error(
+        str_format("'{}' is not a local path. Use - and a pipe, for example: quorate backup - | "
+                   "aws s3 cp - s3://bucket/monday.qb",
+                   path));
   }
   return kRun(context);
 }
@@ -128,17 +130,20 @@ ExitCode create(CommandContext& command_context) {
   if (context.json()) {
     context.print(json::serialize(summary_json) + "\n");
   } else {
-    context.print("ok, " + format_size(written->bytes) + ", as of " + format_time(written->at_ms) +
-                  "\n");
+    context.print(
+        str_format("ok, {}, as of {}\n", format_size(written->bytes), format_time(written->at_ms)));
   }
   for (const auto& [group, command] : *cutoffs) {
-    io.error("The backup lacks command " + command.text() + " and all later commands of group " +
-             std::to_string(group) + ", even if they were acknowledged.\n");
+    io.error(
+        str_format("The backup lacks command {} and all later commands of group {}, even if they "
+                   "were acknowledged.\n",
+                   command.text(), group));
   }
   for (const std::string& node : written->unchecked_nodes) {
     io.error(
-        "Node " + node +
-        " was not asked, and may have applied more. If you can, start it and repeat the backup.\n");
+        str_format("Node {} was not asked, and may have applied more. If you can, start it and "
+                   "repeat the backup.\n",
+                   node));
   }
   return ExitCode::kDone;
 }
@@ -184,9 +189,9 @@ ExitCode forget(CommandContext& context) {
       {.method = "DELETE", .target = "/cluster/backup/archives/" + percent_encode(name)});
   if (response.status().code() == Code::kNotFound) {
     return context.fail(response.status().with_message(
-        "unknown archive '" + name +
-        "'. To find an archive's name, see the file 'archived' in its directory, or the metric "
-        "quorate_archive_lag_seconds"));
+        str_format("unknown archive '{}'. To find an archive's name, see the file 'archived' in "
+                   "its directory, or the metric quorate_archive_lag_seconds",
+                   name)));
   }
   return print_response(context, response, [](const json::object&) { return "ok\n"; });
 }
@@ -198,9 +203,9 @@ void print_range(CommandContext& context, uint64_t from_ms, uint64_t to_ms) {
   if (context.json()) {
     context.print(json::serialize(summary_json) + "\n");
   } else if (from_ms == to_ms) {
-    context.print("intact, as of " + format_time(from_ms) + "\n");
+    context.print(str_format("intact, as of {}\n", format_time(from_ms)));
   } else {
-    context.print("intact from " + format_time(from_ms) + " to " + format_time(to_ms) + "\n");
+    context.print(str_format("intact from {} to {}\n", format_time(from_ms), format_time(to_ms)));
   }
 }
 

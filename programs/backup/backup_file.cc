@@ -12,6 +12,7 @@
 
 #include "base/codec.h"
 #include "base/crc.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "programs/cli/requests.h"
 
@@ -192,10 +193,11 @@ Status BlockReader::read_header() {
   }
   Reader reader(std::string_view(*preamble).substr(kBackupMagic.size()));
   if (const uint32_t format = reader.u32(); format != kBackupFormat) {
-    return Status(Code::kPreconditionFailed, path_ + " has format " + std::to_string(format) +
-                                                 ", and this release reads format " +
-                                                 std::to_string(kBackupFormat) +
-                                                 ": use the release that wrote it");
+    return Status(
+        Code::kPreconditionFailed,
+        str_format(
+            "{} has format {}, and this release reads format {}: use the release that wrote it",
+            path_, format, kBackupFormat));
   }
   crc_seed_ = reader.u32();
   const Result<std::optional<Block>> first = next(BodyReadMode::kDecompress);
@@ -268,7 +270,7 @@ Status BlockReader::seek(uint64_t offset) {
 
 Status BlockReader::corruption_error() const {
   return Status(Code::kCorrupted,
-                path_ + " is damaged or truncated at byte " + std::to_string(block_offset_));
+                str_format("{} is damaged or truncated at byte {}", path_, block_offset_));
 }
 
 uint64_t random_id() {

@@ -5,6 +5,8 @@
 #include <set>
 #include <thread>
 
+#include "base/format.h"
+
 namespace quorate::cli {
 
 Result<FileHeader> fetch_position(CommandContext& context, bool is_survivor,
@@ -142,8 +144,7 @@ Status BackupJob::open_snapshot() {
   RETURN_IF_ERROR(response);
   const boost::json::object opened = response_object(response);
   snapshot_nodes_[group_] = get_number(opened, "node");
-  progress_.begin("taking snapshot " + std::to_string(group_ + 1) + " of " +
-                  std::to_string(snapshot_nodes_.size()));
+  progress_.begin(str_format("taking snapshot {} of {}", group_ + 1, snapshot_nodes_.size()));
   progress_.add(get_number(opened, "bytes"));
   if (get_flag(opened, "ready")) {
     header_.snapshots.push_back({get_number(opened, "index"), get_number(opened, "bytes")});

@@ -6,6 +6,7 @@
 #include <map>
 #include <thread>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/text.h"
 #include "kv/client/keyspaces.h"
@@ -97,7 +98,7 @@ const std::string& hash_tag_for(std::string_view key) {
 // its own marker, which an interrupted run has left. Restores of different prefixes have different
 // markers, so that they can run at the same time.
 std::string temporary_key_marker(const std::optional<std::string>& prefix) {
-  return ":quorate-restore:" + (prefix.has_value() ? std::to_string(hash64(*prefix, 0)) + "-" : "");
+  return ":quorate-restore:" + (prefix.has_value() ? str_format("{}-", hash64(*prefix, 0)) : "");
 }
 
 bool is_temporary_key(std::string_view key, std::string_view marker) {
@@ -398,8 +399,8 @@ class LogicalRestorer {
                       const std::string& value);
   Status copy_libraries(RedisEndpoint& source, const std::string& keyspace);
   void warn_of_kept(const std::string& keyspace, const std::string& thing) {
-    restored_.warnings.insert(keyspace + " keeps its current " + escape_for_terminal(thing) +
-                              ", which differs from the backup");
+    restored_.warnings.insert(str_format("{} keeps its current {}, which differs from the backup",
+                                         keyspace, escape_for_terminal(thing)));
   }
   Status update_keyspace(const std::string& name, const boost::json::object& settings);
   Status copy_group(uint32_t number);
@@ -507,15 +508,15 @@ Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
   std::erase_if(keyspaces_,
                 [&](const auto& each) { return std::ranges::count(selected, each.name) == 0; });
   if (keyspaces_.empty()) {
-    return Status(Code::kNotFound, "there was no keyspace " +
-                                       escape_for_terminal(*options_.keyspace) +
-                                       " at the restore point");
+    return Status(Code::kNotFound, str_format("there was no keyspace {} at the restore point",
+                                              escape_for_terminal(*options_.keyspace)));
   }
   for (const GroupId group : keyspaces_.front().partitions) {
     if (!plan_.has_restore_point(group.value())) {
-      return Status(Code::kPreconditionFailed, "--at must give a revision for group " +
-                                                   std::to_string(group.value()) +
-                                                   ", which holds keys of that keyspace");
+      return Status(
+          Code::kPreconditionFailed,
+          str_format("--at must give a revision for group {}, which holds keys of that keyspace",
+                     group));
     }
   }
   return Status::success();
@@ -691,11 +692,10 @@ Status LogicalRestorer::create_index(const std::string& keyspace,
       return Status::success();
     }
     if (stage != enum_name(kv::IndexStage::kBuilding)) {
-      return Status(
-          Code::kPreconditionFailed,
-          "the index " + escape_for_terminal(name) + " of " + keyspace +
-              " could not be built; 'quorate kv indexes' says why. Correct that, and then " +
-              "delete the index and create it again");
+      return Status(Code::kPreconditionFailed,
+                    str_format("the index {} of {} could not be built; 'quorate kv indexes' says "
+                               "why. Correct that, and then delete the index and create it again",
+                               escape_for_terminal(name), keyspace));
     }
   }
 }
@@ -723,7 +723,7 @@ Status LogicalRestorer::delete_temporary_keys(const std::string& database) {
 Status LogicalRestorer::copy_group(uint32_t number) {
   Result<RebuiltState> group = plan_.rebuild(number, progress_);
   RETURN_IF_ERROR(group);
-  progress_.begin("copying group " + std::to_string(number));
+  progress_.begin(str_format("copying group {}", number));
   for (const kv::Keyspace& keyspace : keyspaces_) {
     if (std::ranges::count(keyspace.partitions, GroupId(number)) > 0) {
       RETURN_IF_ERROR(copy_keys(*group, keyspace));
@@ -821,7 +821,7 @@ Status LogicalRestorer::copy_page(RedisEndpoint& source, const std::string& keys
   if (const auto first = writer.failures.begin();
       restored_.failed == 0 && !writer.failures.empty()) {
     restored_.first_failure =
-        escape_for_terminal(first->first) + " in " + keyspace + ": " + first->second;
+        str_format("{} in {}: {}", escape_for_terminal(first->first), keyspace, first->second);
   }
   restored_.failed += writer.failures.size();
   return Status::success();
@@ -886,8 +886,9 @@ Status LogicalRestorer::copy_setting(const std::string& keyspace, const std::str
     if (current.status().code() != Code::kInvalidArgument) {
       RETURN_IF_ERROR(current);
     } else if (!has_created_keyspace_) {
-      restored_.warnings.insert("the setting " + escape_for_terminal(name) + " of " + keyspace +
-                                " may be missing; repeat the restore with a node of release 0.4.0");
+      restored_.warnings.insert(str_format(
+          "the setting {} of {} may be missing; repeat the restore with a node of release 0.4.0",
+          escape_for_terminal(name), keyspace));
       return Status::success();
     }
     const bool is_cleared = current.ok() && current->is_null();
@@ -915,8 +916,8 @@ Status LogicalRestorer::copy_libraries(RedisEndpoint& source, const std::string&
     RETURN_IF_ERROR(replies);
     // Another library may have a function of the same name. That must not cost the remaining keys.
     if (replies->front().is_error() && restored_.failed++ == 0) {
-      restored_.first_failure = escape_for_terminal("the library " + name + " in " + keyspace +
-                                                    ": " + replies->front().text);
+      restored_.first_failure = escape_for_terminal(
+          str_format("the library {} in {}: {}", name, keyspace, replies->front().text));
     }
   }
   return Status::success();
@@ -977,9 +978,9 @@ Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string
                    .status();
     }
     if (!status.ok()) {
-      return status.with_message(
-          status.message() + "; the queue " + escape_for_terminal(name) +
-          " is incomplete and paused. Repeat the restore into an empty cluster");
+      return status.with_message(str_format(
+          "{}; the queue {} is incomplete and paused. Repeat the restore into an empty cluster",
+          status.message(), escape_for_terminal(name)));
     }
     if (!page.messages.empty()) {
       export_query.after = page.messages.back().message.id;
@@ -1047,9 +1048,10 @@ Status LogicalRestorer::copy_jobs(const stream::State& jobs) {
        run_query(jobs, stream::List(), backup_time_).jobs) {
     const stream::JobDetails job =
         run_query(jobs, stream::Info{summary.name, summary.pool}, backup_time_);
-    const std::string hold_reason = "restored from a backup, where it was " +
-                                    enum_name(job.job_status.state) +
-                                    "; 'quorate stream resume' runs the job from the beginning";
+    const std::string hold_reason = str_format(
+        "restored from a backup, where it was {}; 'quorate stream resume' runs the job from the "
+        "beginning",
+        enum_name(job.job_status.state));
     const auto submitted = call_verb(context_, stream::Submit{.job = job.name,
                                                               .script = job.script,
                                                               .pool = job.pool,
@@ -1077,8 +1079,9 @@ Status LogicalRestorer::copy_caches(const meta::State& catalogue) {
     const bool has_keyspace = std::ranges::count(keyspaces_, object.name, &kv::Keyspace::name) != 0;
     const bool has_backing = settings->backing_mode() != kv::BackingMode::kNone;
     if (has_keyspace && has_backing) {
-      context_.io().error("warning: the region " + escape_for_terminal(object.name) +
-                          " is of an older release, and is restored without its backing\n");
+      context_.io().error(str_format(
+          "warning: the region {} is of an older release, and is restored without its backing\n",
+          escape_for_terminal(object.name)));
     }
     if (has_keyspace == has_backing) {
       continue;

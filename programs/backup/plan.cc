@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <filesystem>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "kv/client/keyspaces.h"
 #include "kv/machine/state.h"
@@ -138,9 +139,10 @@ bool overlaps(const LoggedDeletion& deletion, RestorePoint::Deletion wanted,
 }
 
 std::string repetition_warning(const std::string& deletion) {
-  return "a second " + deletion +
-         " has followed, so the writes in between are missing; to find it, repeat the restore with "
-         "a time just after the one in the summary";
+  return str_format(
+      "a second {} has followed, so the writes in between are missing; to find it, repeat the "
+      "restore with a time just after the one in the summary",
+      deletion);
 }
 
 Status before_backup_error(uint64_t at_ms) {
@@ -370,8 +372,9 @@ Status RestorePlan::add_archive_logs(const Archive& archive, uint64_t base,
   } else if (archived.has_value()) {
     reason = "its last log files are missing";
   }
-  return Status(Code::kCorrupted, "the archive has a gap: " + reason + "; " + limit_hint +
-                                      ", or after a later base backup");
+  return Status(Code::kCorrupted,
+                str_format("the archive has a gap: {}; {}, or after a later base backup", reason,
+                           limit_hint));
 }
 
 // Adds the blocks of a log file to the plan, until the plan reaches the time `until_ms`. Returns
@@ -430,7 +433,7 @@ Status RestorePlan::stop_at_revisions(const RestorePoint& point, const std::stri
       group = map.group_of_slot(slot_of(kv::parent_name(keyspace))).value();
     }
     if (group >= groups()) {
-      return Status(Code::kPreconditionFailed, "the backup has no group " + std::to_string(group));
+      return Status(Code::kPreconditionFailed, str_format("the backup has no group {}", group));
     }
     const Result<uint64_t> at_ms = find_revision(static_cast<uint32_t>(group), revision, progress);
     RETURN_IF_ERROR(at_ms);
@@ -445,8 +448,7 @@ Status RestorePlan::stop_at_revisions(const RestorePoint& point, const std::stri
 // zero if the group's snapshot is already at that revision.
 Result<uint64_t> RestorePlan::find_revision(uint32_t group, uint64_t target_revision,
                                             ProgressReporter& progress) {
-  const std::string name =
-      "revision " + std::to_string(target_revision) + " of group " + std::to_string(group);
+  const std::string name = str_format("revision {} of group {}", target_revision, group);
   Result<RebuiltState> rebuilt = load_snapshot(group, progress);
   RETURN_IF_ERROR(rebuilt);
   if (revision_of(*rebuilt) > target_revision) {
@@ -498,8 +500,9 @@ Status RestorePlan::stop_before_deletion(const RestorePoint& point, const std::s
     return no_deletion_error(point, name);
   }
   if (spared_groups > 0) {
-    warnings_.insert("the " + name_of(*point.before) + " did not reach all partitions in time; " +
-                     "the others are restored as of " + format_time(*limit_ms_));
+    warnings_.insert(
+        str_format("the {} did not reach all partitions in time; the others are restored as of {}",
+                   name_of(*point.before), format_time(*limit_ms_)));
   }
   return Status::success();
 }
@@ -596,11 +599,12 @@ Status RestorePlan::find_deletion(uint32_t group, const RestorePoint& point,
 
 Status RestorePlan::no_deletion_error(const RestorePoint& point, const std::string& name) const {
   const uint64_t end_ms = *point.at_ms + kDeletionSearchMillis;
-  std::string text = "the archive has no complete " + name_of(*point.before) + " of " +
-                     escape_for_terminal(name) + " between " + format_time(*point.at_ms) + " and " +
-                     format_time(end_ms);
+  std::string text =
+      str_format("the archive has no complete {} of {} between {} and {}", name_of(*point.before),
+                 escape_for_terminal(name), format_time(*point.at_ms), format_time(end_ms));
   if (end_position_.at_ms < end_ms) {
-    text += "; it ends at " + format_time(end_position_.at_ms) + ", so let the archiver catch up";
+    text += str_format("; it ends at {}, so let the archiver catch up",
+                       format_time(end_position_.at_ms));
   }
   return Status(Code::kNotFound, text);
 }
@@ -657,7 +661,7 @@ Result<RebuiltState> RestorePlan::load_snapshot(uint32_t group, ProgressReporter
   if (rebuilt.applied.none()) {
     return rebuilt;
   }
-  progress.begin("loading group " + std::to_string(group), groups_[group].snapshot_bytes);
+  progress.begin(str_format("loading group {}", group), groups_[group].snapshot_bytes);
   rebuilt.machine->restore_begin();
   const auto on_block = [&](const Block& block) -> Result<bool> {
     Reader reader(block.body);
@@ -675,7 +679,7 @@ Result<RebuiltState> RestorePlan::load_snapshot(uint32_t group, ProgressReporter
 // Passes each entry after `rebuilt.applied` to `on_entry`, which must apply it or end the replay.
 Status RestorePlan::replay(uint32_t group, const RebuiltState& rebuilt, ProgressReporter& progress,
                            const OnEntry& on_entry) const {
-  progress.begin("replaying the log of group " + std::to_string(group));
+  progress.begin(str_format("replaying the log of group {}", group));
   return read_blocks(groups_[group].log, progress, [&](const Block& block) -> Result<bool> {
     const Result<std::vector<LogEntry>> entries = decode_entries(block.body);
     RETURN_IF_ERROR(entries);

@@ -7,6 +7,8 @@
 #include <utility>
 #include "programs/cli/requests.h"
 
+#include "base/format.h"
+
 namespace quorate::cli {
 namespace {
 
@@ -40,8 +42,8 @@ void ProgressReporter::add(uint64_t bytes) {
   next_report_at_ = now + (is_terminal_ ? kTerminalInterval : kLogInterval);
   std::string line = step_;
   if (total_bytes_ > 0) {
-    line += ": " + std::to_string(std::min(done_bytes_, total_bytes_) * 100 / total_bytes_) +
-            " % of " + format_size(total_bytes_);
+    line += str_format(": {} % of {}", std::min(done_bytes_, total_bytes_) * 100 / total_bytes_,
+                       format_size(total_bytes_));
   } else if (done_bytes_ > 0) {
     line += ": " + format_size(done_bytes_);
   }

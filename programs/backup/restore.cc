@@ -6,6 +6,7 @@
 
 #include <boost/json/serialize.hpp>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "kv/client/keyspaces.h"
 #include "kv/machine/state.h"
@@ -53,7 +54,7 @@ class SnapshotUploader {
 
   Status upload_image(uint32_t group, state::GroupMachine& machine) {
     constexpr size_t kPieceBytes = 1024 * 1024;
-    progress_.begin("sending group " + std::to_string(group));
+    progress_.begin(str_format("sending group {}", group));
     groups_[group].format_level = machine.level();
     const std::unique_ptr<state::SnapshotSource> image = machine.freeze();
     std::string bytes;
@@ -81,9 +82,10 @@ class SnapshotUploader {
       const uint32_t group = groups_.rbegin()->first;
       if (const Status status = send(step_url("commit", group)); !status.ok()) {
         // Report an unknown outcome, because some groups may already have committed their images.
-        return Status(Code::kUnknownOutcome, status.message() +
-                                                 "; the cluster may have a part of the backup. " +
-                                                 "Restore into an empty cluster again");
+        return Status(Code::kUnknownOutcome,
+                      str_format("{}; the cluster may have a part of the backup. Restore into an "
+                                 "empty cluster again",
+                                 status.message()));
       }
       groups_.erase(group);
     }
@@ -120,9 +122,10 @@ class SnapshotUploader {
     const Status status = send(is_last ? url.add("last", "true") : url, std::move(chunk));
     if (status.code() == Code::kInvalidArgument && uploaded.format_level > state::kBaselineLevel &&
         is_first) {
-      return status.with_message("the backup has format level " +
-                                 std::to_string(uploaded.format_level) +
-                                 ", which the cluster does not support; upgrade the cluster first");
+      return status.with_message(
+          str_format("the backup has format level {}, which the cluster does not support; upgrade "
+                     "the cluster first",
+                     uploaded.format_level));
     }
     return status;
   }
@@ -173,7 +176,7 @@ Status raise_revision(CommandContext& context, uint32_t number, RebuiltState& gr
   // stays empty, every PUBLISH raises its revision.
   constexpr uint64_t kRevisionsSkipped = 100'000'000;
   const Result<client::HttpResponse> response =
-      context.call({.target = "/cluster/restore/revision?group=" + std::to_string(number)});
+      context.call({.target = str_format("/cluster/restore/revision?group={}", number)});
   RETURN_IF_ERROR(response);
   // Until its first command, a group shares one empty state machine with all other groups. Apply a
   // no-op, so that the group has its own machine before it is modified.
@@ -348,9 +351,9 @@ Status check_empty(CommandContext& context, const std::string& keyspace) {
 std::string logical_restore_reason(const FileHeader& backup, const LogicalRestoreOptions& options) {
   if (backup.position.indexes.size() != options.target_groups + 1 ||
       backup.partitions != options.target_partitions) {
-    return "the backup has cluster.groups = " + std::to_string(backup.position.indexes.size() - 1) +
-           " and cluster.partitions = " + std::to_string(backup.partitions) +
-           ", unlike this cluster";
+    return str_format(
+        "the backup has cluster.groups = {} and cluster.partitions = {}, unlike this cluster",
+        backup.position.indexes.size() - 1, backup.partitions);
   }
   if (options.shifts_ttls) {
     return "--shift-ttls was given";
@@ -388,9 +391,10 @@ Status restore_all(CommandContext& context, const RestorePlan& plan,
   RETURN_IF_ERROR(prepare_logical_restore(context, plan, options, progress));
   progress.clear();
   if (!reason.empty()) {
-    context.io().error("quorate: " + reason +
-                       ", so the data is copied key by key, without versions, locks, fences, rate "
-                       "limits, tasks and the checkpoints of stream jobs\n");
+    context.io().error(
+        str_format("quorate: {}, so the data is copied key by key, without versions, locks, "
+                   "fences, rate limits, tasks and the checkpoints of stream jobs\n",
+                   reason));
   }
   return copy_into_cluster(context, plan, options, progress, restored);
 }
@@ -417,7 +421,8 @@ void mark_archive_missing(CommandContext& context, const RestorePlan& plan,
                                    .idempotent = true})
                             .status();
   if (!status.ok() && status.code() != Code::kAlreadyExists) {
-    context.io().error("quorate: the cluster will not warn of that: " + status.message() + "\n");
+    context.io().error(
+        str_format("quorate: the cluster will not warn of that: {}\n", status.message()));
   }
 }
 
@@ -428,9 +433,9 @@ Status execute_plan(CommandContext& context, const RestorePlan& plan, LogicalRes
   RETURN_IF_ERROR(cluster);
   if (cluster->position.at_ms + kClockSkewMillisMax < plan.as_of_ms()) {
     return Status(Code::kPreconditionFailed,
-                  "the clock of the cluster shows " + format_time(cluster->position.at_ms) +
-                      ", which is before the time of the backup, " + format_time(plan.as_of_ms()) +
-                      "; check the system clocks of the nodes");
+                  str_format("the clock of the cluster shows {}, which is before the time of the "
+                             "backup, {}; check the system clocks of the nodes",
+                             format_time(cluster->position.at_ms), format_time(plan.as_of_ms())));
   }
   options.target_groups = static_cast<uint32_t>(cluster->position.indexes.size() - 1);
   options.is_same_cluster = cluster->cluster == plan.header().cluster;
@@ -456,12 +461,13 @@ Status execute_plan(CommandContext& context, const RestorePlan& plan, LogicalRes
   if (has_found_keys || restored.has_settings) {
     return Status::success();
   }
-  const std::string problem =
-      options.prefix.has_value() ? "no key began with '" + *options.prefix + "'" : "no key existed";
-  return Status(Code::kNotFound, problem + " at the restore point in keyspace " +
-                                     *options.keyspace +
-                                     "; use --keyspace to select another one, such as db1, or " +
-                                     "--at for another time");
+  const std::string problem = options.prefix.has_value()
+                                  ? str_format("no key began with '{}'", *options.prefix)
+                                  : "no key existed";
+  return Status(Code::kNotFound,
+                str_format("{} at the restore point in keyspace {}; use --keyspace to select "
+                           "another one, such as db1, or --at for another time",
+                           problem, *options.keyspace));
 }
 
 // A restore reads its input twice, so a pipe is first copied into a temporary file. Returns a
@@ -487,25 +493,24 @@ Result<std::string> spool(const std::string& path, system::File& copy, ProgressR
   if (std::fflush(copy.get()) != 0) {
     return system::write_error(name);
   }
-  return "/dev/fd/" + std::to_string(::fileno(copy.get()));
+  return str_format("/dev/fd/{}", ::fileno(copy.get()));
 }
 
 // Returns the lines before the summary.
 std::string details_of(const LogicalRestoreOptions& options, const RestoreCounts& restored) {
   std::string text;
   for (const auto& [database, key] : restored.existing) {
-    text += (options.keeps_existing ? "keep " : "overwrite ") + database + " " +
-            escape_for_terminal(key) + "\n";
+    text += str_format("{}{} {}\n", options.keeps_existing ? "keep " : "overwrite ", database,
+                       escape_for_terminal(key));
   }
   if (!options.is_dry_run) {
     return text;
   }
   for (const auto& [database, count] : restored.keys_by_database) {
-    text += "write " + std::to_string(count) + (count == 1 ? " key to " : " keys to ") + database +
-            "\n";
+    text += str_format("write {}{}{}\n", count, count == 1 ? " key to " : " keys to ", database);
   }
   for (const std::string& queue : restored.queues) {
-    text += "add the messages of the queue " + escape_for_terminal(queue) + "\n";
+    text += str_format("add the messages of the queue {}\n", escape_for_terminal(queue));
   }
   if (restored.has_settings) {
     text += "write the settings, indexes, scripts and functions of the keyspaces\n";
@@ -541,12 +546,12 @@ boost::json::object summary_json_of(const RestorePlan& plan, const LogicalRestor
 
 std::string summary_of(const RestorePlan& plan, const LogicalRestoreOptions& options,
                        const RestoreCounts& restored) {
-  std::string text = details_of(options, restored) +
-                     (options.is_dry_run ? "dry run, nothing changed: " : "ok, ") +
-                     std::to_string(restored.keys) + " stored";
+  std::string text =
+      str_format("{}{}{} stored", details_of(options, restored),
+                 options.is_dry_run ? "dry run, nothing changed: " : "ok, ", restored.keys);
   const auto add = [&text](uint64_t count, const char* what) {
     if (count != 0) {
-      text += ", " + std::to_string(count) + what;
+      text += str_format(", {}{}", count, what);
     }
   };
   add(restored.overwritten, " of them overwritten");
@@ -557,7 +562,7 @@ std::string summary_of(const RestorePlan& plan, const LogicalRestoreOptions& opt
   if (options.keyspace.has_value()) {
     text += ", in keyspace " + *options.keyspace;
   }
-  text += ", as of " + format_time(plan.as_of_ms()) + "\n";
+  text += str_format(", as of {}\n", format_time(plan.as_of_ms()));
   if (restored.jobs == 0 || options.is_dry_run) {
     return text;
   }
@@ -590,7 +595,8 @@ ExitCode restore(CommandContext& context) {
     return context.usage_error(point.status().message());
   }
   if (point->before.has_value() && options.is_keyspace_implied) {
-    return context.usage_error("--at " + name_of(*point->before) + ":TIME needs --keyspace");
+    return context.usage_error(
+        str_format("--at {}:TIME needs --keyspace", name_of(*point->before)));
   }
   options.is_one_database = point->before == RestorePoint::Deletion::kFlushDb;
   ProgressReporter progress(&context.io());
@@ -606,13 +612,13 @@ ExitCode restore(CommandContext& context) {
     restored.warnings.insert(plan->warnings().begin(), plan->warnings().end());
   }
   for (const std::string& warning : restored.warnings) {
-    context.io().error("warning: " + warning + "\n");
+    context.io().error(str_format("warning: {}\n", warning));
   }
   if (status.ok() && restored.failed != 0) {
-    status = Status(
-        Code::kPreconditionFailed,
-        std::to_string(restored.failed) + (restored.failed == 1 ? " key" : " keys") +
-            " could not be restored (all others were); first failure: " + restored.first_failure);
+    status = Status(Code::kPreconditionFailed,
+                    str_format("{}{} could not be restored (all others were); first failure: {}",
+                               restored.failed, restored.failed == 1 ? " key" : " keys",
+                               restored.first_failure));
   }
   if (!status.ok()) {
     context.report_partial_progress("stored", options.is_dry_run ? 0 : restored.keys);

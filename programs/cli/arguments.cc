@@ -5,6 +5,7 @@
 #include <iterator>
 #include <utility>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "base/text.h"
 #include "programs/cli/table.h"
@@ -40,8 +41,8 @@ Status unknown_flag_error(std::string_view name, std::span<const FlagSpec> comma
     }
   }
   return Status(Code::kInvalidArgument,
-                "no such flag: " + std::string(name) +
-                    (suggestion.empty() ? "" : "; did you mean " + std::string(suggestion) + "?"));
+                str_format("no such flag: {}{}", name,
+                           suggestion.empty() ? "" : str_format("; did you mean {}?", suggestion)));
 }
 
 // The values of a repeated list flag are concatenated. For any other flag the last value wins, so
@@ -50,7 +51,7 @@ Status set_flag(const FlagSpec& flag, std::string_view value, Arguments& argumen
   // An empty value probably comes from an unset shell variable. It is rejected, because an empty
   // prefix, for example, would select all keys.
   if (value.empty()) {
-    return Status(Code::kInvalidArgument, "the value of " + std::string(flag.name) + " is empty");
+    return Status(Code::kInvalidArgument, str_format("the value of {} is empty", flag.name));
   }
   std::string& stored = arguments.flags[std::string(flag.name)];
   const bool appends = flag.value_name.ends_with(",...") && !stored.empty();
@@ -132,9 +133,8 @@ Result<Duration> parse_duration_flag(std::string_view text, std::string_view fla
                                      const DurationLimits& limits) {
   const std::optional<Duration> duration = parse_duration(text, DurationSyntax::kArgument);
   if (duration.has_value() && *duration > limits.max) {
-    return Status(Code::kInvalidArgument, std::string(flag) + " must be at most " +
-                                              std::to_string(limits.max.millis() / 86'400'000) +
-                                              "d");
+    return Status(Code::kInvalidArgument,
+                  str_format("{} must be at most {}d", flag, limits.max.millis() / 86'400'000));
   }
   if (!duration.has_value() || *duration < limits.min) {
     return Status(Code::kInvalidArgument,

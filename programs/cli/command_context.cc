@@ -14,6 +14,7 @@
 #include <iostream>
 #include <thread>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "base/text.h"
 #include "clients/http/node_discovery.h"
@@ -82,7 +83,7 @@ Status read_tls(const Arguments& arguments, client::Options& options) {
       readable = system::check_readable(*path);
     }
     if (!readable.ok()) {
-      return readable.with_message(std::string(flag) + ": " + readable.message());
+      return readable.with_message(str_format("{}: {}", flag, readable.message()));
     }
   }
   options.tls = arguments.has("--tls") || !options.tls_authority.empty();
@@ -91,18 +92,18 @@ Status read_tls(const Arguments& arguments, client::Options& options) {
 
 std::string group_help(std::string_view group, std::string_view intro,
                        std::span<const Command> commands) {
-  std::string text = wrapped_paragraphs(intro) + "\nUsage: quorate " + std::string(group) +
-                     " COMMAND [ARGUMENTS] [FLAGS]\n\n";
+  std::string text = str_format("{}\nUsage: quorate {} COMMAND [ARGUMENTS] [FLAGS]\n\n",
+                                wrapped_paragraphs(intro), group);
   for (const Command& command : commands) {
-    std::string left_column = "  " + std::string(command.name) + " " + std::string(command.usage);
+    std::string left_column = str_format("  {} {}", command.name, command.usage);
     text += format_help_entry(std::move(left_column), command.summary, 28);
   }
   text += "\nFlags of every command:\n" + describe_flags(kCommonFlags);
-  return text + "\n" +
-         wrapped(
-             "Exit codes: 0 success; 1 rejected or not found; 2 usage error; 3 unavailable, "
-             "nothing was done; 4 outcome unknown, it may have been done.") +
-         "\n'quorate help " + std::string(group) + " COMMAND' explains a command.\n";
+  return str_format(
+      "{}\n{}\n'quorate help {} COMMAND' explains a command.\n", text,
+      wrapped("Exit codes: 0 success; 1 rejected or not found; 2 usage error; 3 unavailable, "
+              "nothing was done; 4 outcome unknown, it may have been done."),
+      group);
 }
 
 // Returns a command's name, preceded by its command group if it has one, such as "kv put".
@@ -110,7 +111,7 @@ std::string full_name(std::string_view group, const Command& command) {
   if (group.empty()) {
     return std::string(command.name);
   }
-  return std::string(group) + " " + std::string(command.name);
+  return str_format("{} {}", group, command.name);
 }
 
 std::string command_help(std::string_view group, const Command& command) {
@@ -118,14 +119,14 @@ std::string command_help(std::string_view group, const Command& command) {
   if (!command.usage.empty()) {
     text += " ";
   }
-  text += std::string(command.usage) + "\n\n" + wrapped(command.summary);
+  text += str_format("{}\n\n{}", command.usage, wrapped(command.summary));
   if (!command.help.empty()) {
     text += "\n" + wrapped_paragraphs(command.help);
   }
   if (!command.flags.empty()) {
     text += "\nFlags:\n" + describe_flags(command.flags);
   }
-  return text + "\nFlags of every command:\n" + describe_flags(kCommonFlags);
+  return str_format("{}\nFlags of every command:\n{}", text, describe_flags(kCommonFlags));
 }
 
 std::string json_of_error(const Status& status) {
@@ -149,7 +150,7 @@ ExitCode report_usage_error(std::string_view text, std::string_view help_topic, 
   if (json) {
     io.out(json_of_error(Status(Code::kInvalidArgument, std::string(text))));
   }
-  io.error("quorate: " + std::string(text) + "\nSee: quorate " + std::string(help_topic) + "\n");
+  io.error(str_format("quorate: {}\nSee: quorate {}\n", text, help_topic));
   return ExitCode::kUsage;
 }
 
@@ -193,8 +194,9 @@ std::function<void(const Status&, Duration)> retry_reporter(const client::Option
       ++refused;
     }
     if (!has_warned && (elapsed >= kRetryWarningDelay || refused >= nodes)) {
-      io.error("waiting for up to " + format_duration(static_cast<uint64_t>(timeout.millis())) +
-               ": " + last_error.message() + "\n");
+      io.error(str_format("waiting for up to {}: {}\n",
+                          format_duration(static_cast<uint64_t>(timeout.millis())),
+                          last_error.message()));
       has_warned = true;
     }
   };
@@ -212,7 +214,7 @@ std::string empty_name_error(const Command& command, const std::vector<std::stri
     letter = static_cast<char>(letter - 'A' + 'a');
   }
   const bool has_vowel = std::string_view("aeiou").contains(name.front());
-  return (has_vowel ? "an " : "a ") + name + " must not be empty";
+  return str_format("{}{} must not be empty", has_vowel ? "an " : "a ", name);
 }
 
 ExitCode parse_and_run(std::string_view group, const Command& command,
@@ -233,9 +235,9 @@ ExitCode parse_and_run(std::string_view group, const Command& command,
     if (positional.size() >= command.words_min) {
       message = "unexpected argument: " + positional[command.words_max];
     }
-    return report_usage_error(message + "\nusage: quorate " + full_name(group, command) + " " +
-                                  std::string(command.usage),
-                              help_topic, json, io);
+    return report_usage_error(
+        str_format("{}\nusage: quorate {} {}", message, full_name(group, command), command.usage),
+        help_topic, json, io);
   }
   const std::string name_error = empty_name_error(command, positional);
   if (!name_error.empty()) {
@@ -318,7 +320,7 @@ Result<client::Options> read_client_options(const Arguments& arguments) {
   RETURN_IF_ERROR(read_tls(arguments, options));
   if (const Status status = client::resolve_node_urls(options); !status.ok()) {
     const std::string source = arguments.has("--node") ? "--node" : "QUORATE_NODES";
-    return status.with_message(source + ": " + status.message());
+    return status.with_message(str_format("{}: {}", source, status.message()));
   }
   const Result<std::string> token =
       read_token(arguments.value("--token").value_or(get_env("QUORATE_TOKEN")));
@@ -394,7 +396,7 @@ ExitCode CommandContext::fail_input(const Status& status) {
 
 void CommandContext::report_partial_progress(std::string_view verb, uint64_t count) {
   if (count > 0) {
-    io_.error(std::string(verb) + " " + std::to_string(count) + " before the error\n");
+    io_.error(str_format("{} {} before the error\n", verb, count));
   }
 }
 
@@ -402,7 +404,7 @@ ExitCode CommandContext::fail(const Status& status) {
   if (json()) {
     io_.out(json_of_error(status));
   } else {
-    io_.error("quorate: " + status.to_string() + std::string(hint_for(status)) + "\n");
+    io_.error(str_format("quorate: {}{}\n", status.to_string(), hint_for(status)));
   }
   return exit_code_of(status.code());
 }
@@ -428,8 +430,8 @@ ExitCode run_command(std::string_view group, std::string_view intro,
       suggestion = closest_match(name, known);
     }
     return report_usage_error(
-        "no such command: " + std::string(group) + " " + name +
-            (suggestion.empty() ? "" : "; did you mean " + std::string(suggestion) + "?"),
+        str_format("no such command: {} {}{}", group, name,
+                   suggestion.empty() ? "" : str_format("; did you mean {}?", suggestion)),
         "help " + std::string(group), asks_for_json(words), io);
   }
   if (wants_help) {

@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace quorate::cli {
 namespace {
 
@@ -44,7 +46,7 @@ std::string case_branch(const std::string& pattern, const std::string& shell_cod
   if (shell_code.empty()) {
     return "";
   }
-  return "      " + pattern + ") " + shell_code + " ;;\n";
+  return str_format("      {}) {} ;;\n", pattern, shell_code);
 }
 
 std::string subcommand_branches(std::span<const CompletionCommand> top_level_commands,
@@ -63,7 +65,7 @@ std::string flag_branches(std::span<const CompletionCommand> top_level_commands,
   for (const CompletionCommand& top_level_command : top_level_commands) {
     const std::string name(top_level_command.name);
     for (const Command& command : top_level_command.commands) {
-      branches += case_branch(shell_quoted(name + " " + std::string(command.name)),
+      branches += case_branch(shell_quoted(str_format("{} {}", name, command.name)),
                               format_items(completion_flags(command.flags)));
     }
     branches += case_branch(shell_quoted(name + " ") + "*", format_items(top_level_command.flags));
@@ -135,7 +137,7 @@ std::string zsh_items(const Items& items) {
   if (list.empty()) {
     return "";
   }
-  return "items=(" + list + ")";
+  return str_format("items=({})", list);
 }
 
 std::string zsh_script(std::span<const CompletionCommand> top_level_commands) {

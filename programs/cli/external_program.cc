@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/cli/external_program.h"
 
+#include "base/format.h"
 #include "programs/system/subprocess.h"
 
 namespace quorate::cli {
@@ -13,9 +14,9 @@ ExitCode exec_program(const ExternalProgram& program, std::vector<std::string> w
   system::exec(path + ".pending", words);  // see tools/pending
   system::exec(words.front(), words);
   io.error(
-      "quorate: " + std::string(program.description) + " is not installed: there is no " + path +
-      ", and it is not on the PATH.\nInstall the package " + std::string(program.package) +
-      "_*.deb, or run this in a clone of Quorate: " + std::string(program.build_command) + "\n");
+      str_format("quorate: {} is not installed: there is no {}, and it is not on the "
+                 "PATH.\nInstall the package {}_*.deb, or run this in a clone of Quorate: {}\n",
+                 program.description, path, program.package, program.build_command));
   return ExitCode::kUsage;
 }
 

@@ -5,6 +5,7 @@
 #include <boost/json/serialize.hpp>
 #include <charconv>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/system/files.h"
 
@@ -36,7 +37,7 @@ UrlBuilder make_url(const CommandContext& context, std::string path) {
 
 UrlBuilder make_key_url(const CommandContext& context, std::string_view key,
                         std::string_view verb) {
-  return make_url(context, "/v1/kv/" + percent_encode(key) + std::string(verb));
+  return make_url(context, str_format("/v1/kv/{}{}", percent_encode(key), verb));
 }
 
 UrlBuilder& add_read_flags(const CommandContext& context, UrlBuilder& url) {
@@ -120,7 +121,7 @@ Result<uint64_t> parse_unsigned_flag(std::string_view text, std::string_view fla
 
 std::string format_duration(uint64_t millis) {
   if (millis < 10'000 && millis % 1'000 != 0) {
-    return std::to_string(millis) + " ms";
+    return str_format("{} ms", millis);
   }
   constexpr std::array<std::pair<uint64_t, std::string_view>, 4> kUnits = {
       {{86'400, " d"}, {3'600, " h"}, {60, " min"}, {1, " s"}}};
@@ -141,7 +142,7 @@ std::string format_duration(uint64_t millis) {
 
 std::string format_size(uint64_t bytes) {
   const auto format_in_unit = [bytes](uint64_t unit) {
-    return std::to_string(bytes / unit) + "." + std::to_string(bytes % unit * 10 / unit);
+    return str_format("{}.{}", bytes / unit, bytes % unit * 10 / unit);
   };
   if (bytes < 1'000'000) {
     return format_in_unit(1'000) + " kB";

@@ -5,6 +5,8 @@
 #include <charconv>
 #include <utility>
 
+#include "base/format.h"
+
 namespace quorate::cli {
 
 std::string escape_for_terminal(std::string_view bytes) {
@@ -22,7 +24,7 @@ std::string escape_for_terminal(std::string_view bytes) {
 }
 
 std::string pluralize(uint64_t count, const std::string& noun) {
-  return std::to_string(count) + " " + noun + (count == 1 ? "" : "s");
+  return str_format("{} {}{}", count, noun, count == 1 ? "" : "s");
 }
 
 std::string table(const std::vector<std::vector<std::string>>& raw_rows,

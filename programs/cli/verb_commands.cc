@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "programs/cli/requests.h"
@@ -53,7 +54,7 @@ constexpr FlagSpec kDomainFlag = {"--fence-domain", "N",
 
 std::string_view name_of(std::string_view service, const verb::Verb& verb) {
   const std::string_view name = verb::command_name_of(verb);
-  const std::string full_name = std::string(service) + "." + std::string(name);
+  const std::string full_name = str_format("{}.{}", service, name);
   for (const auto& [redis_name, shell_name] : kShellAliases) {
     if (redis_name == full_name || redis_name == name) {
       return shell_name;
@@ -94,7 +95,7 @@ std::string example_word(const FieldInfo& field) {
   if (!text.contains(' ')) {
     return text;
   }
-  return "'" + text + "'";
+  return str_format("'{}'", text);
 }
 
 // Returns a flag and a value to append to the example in a command's help. Only commands that
@@ -107,7 +108,7 @@ std::string example_setting(const VerbCommand& command) {
   if (!has_example_setting) {
     return "";
   }
-  return " " + flag_name_of(*setting) + " " + example_word(*setting);
+  return str_format(" {} {}", flag_name_of(*setting), example_word(*setting));
 }
 
 // Turns the sentence that describes a field into a phrase for the help of its flag: "Time to wait
@@ -124,8 +125,8 @@ std::string sentence_to_phrase(std::string_view text) {
 }
 
 void fill_help_and_flags(VerbCommand& command) {
-  command.help = wrapped(command.verb->verb.details) + "Example:\n  quorate " +
-                 std::string(command.service) + " " + command.name;
+  command.help = str_format("{}Example:\n  quorate {} {}", wrapped(command.verb->verb.details),
+                            command.service, command.name);
   for (const FieldInfo& field : command.fields) {
     if (field.is_required) {
       if (!command.usage.empty()) {
@@ -287,8 +288,7 @@ bool report_unprocessed(const verb::Verb& verb, const json::object& answer,
                         CommandContext& context) {
   const json::array& unprocessed = get_list(answer, verb.unprocessed_field);
   for (const json::value& item : unprocessed) {
-    context.io().error(std::string(verb.unprocessed_field) + ": " + std::string(item.as_string()) +
-                       "\n");
+    context.io().error(str_format("{}: {}\n", verb.unprocessed_field, item.as_string()));
   }
   return !unprocessed.empty();
 }

@@ -21,6 +21,7 @@
 #include <optional>
 #include <sstream>
 
+#include "base/format.h"
 #include "programs/dev/local_nodes.h"
 #include "programs/server/commands.h"
 #include "programs/system/stop_signal.h"
@@ -79,9 +80,8 @@ Status read_number(const std::string& flag, const std::string& text, std::pair<i
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
   if (error != std::errc() || end != text.data() + text.size() || number < range.first ||
       number > range.second) {
-    return Status(Code::kInvalidArgument, flag + " must be a number from " +
-                                              std::to_string(range.first) + " to " +
-                                              std::to_string(range.second));
+    return Status(Code::kInvalidArgument,
+                  str_format("{} must be a number from {} to {}", flag, range.first, range.second));
   }
   return Status::success();
 }
@@ -109,7 +109,7 @@ Result<DevOptions> parse(const Args& words) {
       options.server_arguments.assign(words.begin() + static_cast<long>(i) + 1, words.end());
       break;
     } else {
-      return Status(Code::kInvalidArgument, "no such flag: " + word + "\n" + std::string(kDevHelp));
+      return Status(Code::kInvalidArgument, str_format("no such flag: {}\n{}", word, kDevHelp));
     }
   }
   return options;
@@ -128,10 +128,10 @@ Status resolve_node_count(DevOptions& options) {
     std::ifstream(options.nodes.directory + "/nodes") >> stored_count;
   }
   if (stored_count != 0 && options.nodes.count != 0 && options.nodes.count != stored_count) {
-    return Status(Code::kInvalidArgument, options.nodes.directory + " has a cluster of " +
-                                              format_node_count(stored_count) +
-                                              ": omit --nodes to keep using it, or delete it with "
-                                              "--fresh, or choose another --dir");
+    return Status(Code::kInvalidArgument,
+                  str_format("{} has a cluster of {}: omit --nodes to keep using it, or delete it "
+                             "with --fresh, or choose another --dir",
+                             options.nodes.directory, format_node_count(stored_count)));
   }
   if (options.nodes.count == 0) {
     options.nodes.count = stored_count != 0 ? stored_count : kDefaultNodeCount;
@@ -152,8 +152,9 @@ Status delete_node_directories(const DevOptions& options) {
       locks.push_back(lock);
       if (::flock(lock, LOCK_EX | LOCK_NB) != 0) {
         lock_status =
-            Status(Code::kUnavailable, "a cluster is running in " + options.nodes.directory +
-                                           ": stop it first, or choose another --dir");
+            Status(Code::kUnavailable,
+                   str_format("a cluster is running in {}: stop it first, or choose another --dir",
+                              options.nodes.directory));
       }
     }
   }
@@ -177,8 +178,8 @@ Status make_directories(const DevOptions& options) {
     std::error_code error;
     std::filesystem::create_directories(options.nodes.data_directory(n), error);
     if (error) {
-      return Status(Code::kInternal,
-                    "cannot use " + options.nodes.data_directory(n) + ": " + error.message());
+      return Status(Code::kInternal, str_format("cannot use {}: {}",
+                                                options.nodes.data_directory(n), error.message()));
     }
   }
   std::ofstream(options.nodes.directory + "/nodes") << options.nodes.count << "\n";
@@ -207,7 +208,7 @@ std::string quorate_command() {
   if (relative.empty() || word.starts_with("..")) {
     word = program;
   }
-  return !word.contains(' ') ? word : "'" + word + "'";
+  return !word.contains(' ') ? word : str_format("'{}'", word);
 }
 
 // The text that tells the user how to reach the cluster. `config` is that of any node.
@@ -217,15 +218,17 @@ class Banner {
 
   [[nodiscard]] std::string addresses() const {
     const std::string redis = config_.tls() ? "rediss://" : "redis://";
-    return "  Redis      " + redis + loopback_address(nodes_.redis_port(1)) +
-           other_ports(&LocalNodes::redis_port) + "\n  Console    " + url(1) +
-           other_ports(&LocalNodes::http_port) + "\n  HTTP API   " + url(1) + "/docs\n";
+    return str_format("  Redis      {}{}{}\n  Console    {}{}\n  HTTP API   {}/docs\n", redis,
+                      loopback_address(nodes_.redis_port(1)), other_ports(&LocalNodes::redis_port),
+                      url(1), other_ports(&LocalNodes::http_port), url(1));
   }
 
   [[nodiscard]] std::string commands() const {
-    return "  redis-cli -p " + std::to_string(nodes_.redis_port(1)) + redis_cli_flags() +
-           " set greeting hello\n  curl " + curl_flags() + url(nodes_.count) +
-           "/v1/kv/greeting\n  " + quorate_command() + " cluster status" + quorate_flags() + "\n";
+    return str_format(
+        "  redis-cli -p {}{} set greeting hello\n  curl {}{}/v1/kv/greeting\n  {} cluster "
+        "status{}\n",
+        nodes_.redis_port(1), redis_cli_flags(), curl_flags(), url(nodes_.count), quorate_command(),
+        quorate_flags());
   }
 
  private:
@@ -236,7 +239,7 @@ class Banner {
     if (nodes_.count == 1) {
       return "";
     }
-    return "    or any port up to " + std::to_string((nodes_.*port)(nodes_.count));
+    return str_format("    or any port up to {}", (nodes_.*port)(nodes_.count));
   }
   [[nodiscard]] bool needs_client_certificate() const { return config_.tls_clients == "required"; }
   [[nodiscard]] std::string quorate_flags() const {
@@ -255,17 +258,19 @@ class Banner {
   [[nodiscard]] std::string redis_cli_flags() const {
     return (config_.tls() ? " --tls --cacert " + config_.tls_authority : std::string()) +
            (needs_client_certificate() ? " --cert FILE --key FILE" : "") +
-           (config_.access_control ? " --no-auth-warning --pass \"" + root_token_shell_expr() + "\""
-                                   : "");
+           (config_.access_control
+                ? str_format(" --no-auth-warning --pass \"{}\"", root_token_shell_expr())
+                : "");
   }
   [[nodiscard]] std::string curl_flags() const {
-    return (config_.tls() ? "--cacert " + config_.tls_authority + " " : std::string()) +
+    return (config_.tls() ? str_format("--cacert {} ", config_.tls_authority) : std::string()) +
            (needs_client_certificate() ? "--cert FILE --key FILE " : "") +
-           (config_.access_control ? "-H \"Authorization: Bearer " + root_token_shell_expr() + "\" "
-                                   : "");
+           (config_.access_control
+                ? str_format("-H \"Authorization: Bearer {}\" ", root_token_shell_expr())
+                : "");
   }
   [[nodiscard]] std::string root_token_shell_expr() const {
-    return "$(head -1 " + config_.access_root_token_file + ")";
+    return str_format("$(head -1 {})", config_.access_root_token_file);
   }
 
   const LocalNodes& nodes_;
@@ -311,9 +316,7 @@ class DevCluster {
     bool has_stopped = false;  // exited normally (stopped or removed), and is not restarted
   };
 
-  [[nodiscard]] static std::string name_of(size_t slot) {
-    return "node " + std::to_string(slot + 1);
-  }
+  [[nodiscard]] static std::string name_of(size_t slot) { return str_format("node {}", slot + 1); }
   [[nodiscard]] std::string log_path() const { return options_.nodes.directory + "/dev.log"; }
 
   Result<system::Subprocess> launch(size_t slot) {
@@ -352,7 +355,7 @@ class DevCluster {
       if (status.ok()) {
         on_exit(slot, *status);
       } else {
-        fail("cannot start " + name_of(slot) + ": " + status.status().message());
+        fail(str_format("cannot start {}: {}", name_of(slot), status.status().message()));
       }
     }
   }
@@ -361,15 +364,15 @@ class DevCluster {
     // A node that fails before it was ever ready is probably misconfigured and is not restarted.
     if (status.signal != 0 || (status.code == kExitFailed && nodes_[slot].was_ready)) {
       const std::string cause =
-          status.signal == 0 ? " failed" : " was killed by signal " + std::to_string(status.signal);
-      print_message(name_of(slot) + cause + "; restarting it in two seconds");
+          status.signal == 0 ? " failed" : str_format(" was killed by signal {}", status.signal);
+      print_message(str_format("{}{}; restarting it in two seconds", name_of(slot), cause));
       processes_.schedule_start(slot, kRestartDelay);
     } else if (status.code == kExitStopped) {
       nodes_[slot].has_stopped = true;
       print_message(name_of(slot) + " has exited; the other nodes keep running");
       show_banner_if_ready();
     } else {
-      fail(name_of(slot) + " ended with code " + std::to_string(status.code));
+      fail(str_format("{} ended with code {}", name_of(slot), status.code));
     }
   }
 
@@ -416,7 +419,7 @@ class DevCluster {
   // A line looks like "2026-01-31T12:00:00.123456Z info  ready node=1", unless it comes from a
   // crash or from a wrong flag.
   void on_log_line(size_t slot, std::string_view line) {
-    const std::string prefix = "node" + std::to_string(slot + 1) + " | ";
+    const std::string prefix = str_format("node{} | ", slot + 1);
     log_ << prefix << line << std::endl;
     const bool has_time = line.size() > 28 && line[10] == 'T' && line[26] == 'Z';
     const std::string_view event = has_time ? line.substr(28) : line;
@@ -431,8 +434,8 @@ class DevCluster {
       return;
     }
     if (!std::exchange(nodes_[slot].is_ready, true) && has_shown_banner_) {
-      print_message(name_of(slot) + " is ready again, as process " +
-                    std::to_string(processes_.pid(slot)));
+      print_message(
+          str_format("{} is ready again, as process {}", name_of(slot), processes_.pid(slot)));
     }
     nodes_[slot].was_ready = true;
     show_banner_if_ready();
@@ -455,10 +458,10 @@ class DevCluster {
       return;
     }
     has_shown_banner_ = true;
-    print_message("ready: " + format_node_count(options_.nodes.count) + ". " +
-                  (config_.access_control ? "Access requires a user or token of the cluster"
-                                          : "Any local user can access the cluster") +
-                  "; no other machine can reach it.");
+    print_message(str_format(
+        "ready: {}. {}; no other machine can reach it.", format_node_count(options_.nodes.count),
+        config_.access_control ? "Access requires a user or token of the cluster"
+                               : "Any local user can access the cluster"));
     const Banner banner(options_.nodes, config_);
     std::cout << "\n"
               << banner.addresses() << "  Data       " << options_.nodes.directory

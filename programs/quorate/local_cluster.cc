@@ -17,6 +17,7 @@
 #include <sstream>
 #include <thread>
 
+#include "base/format.h"
 #include "clients/http/http_client.h"
 #include "programs/system/descriptor.h"
 #include "programs/system/stop_signal.h"
@@ -212,8 +213,8 @@ Status LocalCluster::await_node(int node) {
       http.call({.target = "/readyz", .idempotent = true, .is_cancelled = should_stop});
   if (!response.ok()) {
     return response.status().with_message(
-        "node " + std::to_string(node) + " failed to start: " + response.status().message() +
-        "\nThe end of its log:\n" + read_file_tail(log_path(node)));
+        str_format("node {} failed to start: {}\nThe end of its log:\n{}", node,
+                   response.status().message(), read_file_tail(log_path(node))));
   }
   return Status::success();
 }

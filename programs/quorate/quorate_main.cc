@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/backup/backup.h"
 #include "programs/cli/bench_help.h"
@@ -301,7 +302,7 @@ int unknown_command(const std::string& name) {
                      [group](const TopLevelCommand& each) { return each.name == group; });
     const std::string_view intended = quorate::cli::intended_command(name, command->commands);
     if (!intended.empty()) {
-      suggestion = std::string(group) + " " + std::string(intended);
+      suggestion = str_format("{} {}", group, intended);
     }
   }
   if (name == "run") {

@@ -18,6 +18,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/format.h"
 #include "base/status.h"
 #include "base/text.h"
 #include "base/time.h"
@@ -190,7 +191,7 @@ int leader_for(client::HttpClient& http, const client::HttpResponse& response) {
 // any increment fails.
 Result<FailoverResult> increment_through_failover(LocalCluster& cluster, const std::string& key) {
   client::HttpClient http({.nodes = cluster.addresses()});
-  const std::string target = "/v1/kv/" + percent_encode(key) + "/increment";
+  const std::string target = str_format("/v1/kv/{}/increment", percent_encode(key));
   FailoverResult failover;
   const auto begin = SteadyClock::now();
   auto end = begin + kLoadTimeBeforeKill;
@@ -229,7 +230,7 @@ Environment make_environment(const std::string& folder, const std::string& nodes
     std::erase_if(environment, [](const auto& each) { return each.first.starts_with("QUORATE_"); });
   }
   std::string& path = environment.try_emplace("PATH", "/usr/bin:/bin").first->second;
-  path = folder + ":" + path;
+  path = str_format("{}:{}", folder, path);
   environment["QUORATE_NODES"] = nodes;
   return environment;
 }
@@ -304,17 +305,17 @@ class Tour {
       }
       const auto elapsed = std::chrono::steady_clock::now() - begin;
       nodes_ = cluster_->addresses();
-      print_paragraph("Three nodes are running on this machine. They were ready after " +
-                      format_duration(static_cast<uint64_t>(
-                          std::chrono::duration_cast<std::chrono::milliseconds>(elapsed).count())) +
-                      (open_web_console()
-                           ? ".\nYour browser shows them live at http://" + nodes_[0]
-                           : ".\nTo watch them, open http://" + nodes_[0] + " in a browser") +
-                      ".");
+      print_paragraph(
+          str_format("Three nodes are running on this machine. They were ready after {}{}.",
+                     format_duration(static_cast<uint64_t>(
+                         std::chrono::duration_cast<std::chrono::milliseconds>(elapsed).count())),
+                     open_web_console()
+                         ? ".\nYour browser shows them live at http://" + nodes_[0]
+                         : str_format(".\nTo watch them, open http://{} in a browser", nodes_[0])));
       cluster_->await_all_ready();
     } else {
       nodes_ = context_.client_options().nodes;
-      print_paragraph("This tour uses the cluster at " + join(nodes_) + ".");
+      print_paragraph(str_format("This tour uses the cluster at {}.", join(nodes_)));
     }
     environment_ = make_environment(folder_, join(nodes_), owns_cluster_);
     return run_step(
@@ -369,12 +370,12 @@ class Tour {
     const Result<FailoverResult> failover =
         increment_through_failover(*cluster_, std::string(kTourCounter));
     if (!failover.ok()) {
-      return fail("An increment failed: " + failover.status().to_string() + "\n");
+      return fail(str_format("An increment failed: {}\n", failover.status().to_string()));
     }
     const std::string count = std::to_string(failover->acknowledged);
-    context_.print("\n" + indented("killed node " + std::to_string(failover->killed_node) + "; " +
-                                   count + " increments acknowledged; the slowest took " +
-                                   std::to_string(failover->max_latency.millis()) + " ms"));
+    context_.print("\n" + indented(str_format(
+                              "killed node {}; {} increments acknowledged; the slowest took {} ms",
+                              failover->killed_node, count, failover->max_latency.millis())));
     return run_step({.text = "The counter must show that each increment was applied exactly once.",
                      .command = "quorate kv get tour/counter",
                      .expected_output = count}) &&
@@ -436,7 +437,7 @@ class Tour {
     }
     const std::string command = expand_placeholders(step.command);
     print_paragraph(step.text);
-    context_.print("\n  " + bold("$ " + indent_continuations(command)) + "\n");
+    context_.print(str_format("\n  {}\n", bold("$ " + indent_continuations(command))));
     if (!wait_for_enter()) {
       return true;
     }
@@ -449,11 +450,11 @@ class Tour {
     if (output.code == step.expected_exit_code && output.text.contains(step.expected_output)) {
       return true;
     }
-    return fail("This should have ended with exit code " + std::to_string(step.expected_exit_code) +
-                (step.expected_output.empty()
-                     ? ""
-                     : " and shown '" + std::string(step.expected_output) + "'") +
-                "; the exit code was " + std::to_string(output.code) + ".\n");
+    return fail(str_format(
+        "This should have ended with exit code {}{}; the exit code was {}.\n",
+        step.expected_exit_code,
+        step.expected_output.empty() ? "" : str_format(" and shown '{}'", step.expected_output),
+        output.code));
   }
 
   bool fail(const std::string& text) {
@@ -484,10 +485,10 @@ class Tour {
   // ---- output -----------------------------------------------------------------------------------
 
   void print_title(std::string_view text) {
-    context_.print("\n" + bold(std::to_string(++chapter_) + ". " + std::string(text)) + "\n");
+    context_.print(str_format("\n{}\n", bold(str_format("{}. {}", ++chapter_, text))));
   }
   void print_paragraph(std::string_view text) {
-    context_.print(text.empty() ? "" : "\n" + std::string(text) + "\n");
+    context_.print(text.empty() ? "" : str_format("\n{}\n", text));
   }
   [[nodiscard]] std::string bold(const std::string& text) const {
     if (context_.io().out_is_terminal) {
@@ -520,7 +521,7 @@ Result<std::optional<int>> read_port_offset(const Arguments& arguments) {
   int offset = 0;
   if (!parse_whole_number(*text, offset) || offset < 0 || offset > kPortOffsetMax) {
     return Status(Code::kInvalidArgument,
-                  "--port-offset needs a number from 0 to " + std::to_string(kPortOffsetMax));
+                  str_format("--port-offset needs a number from 0 to {}", kPortOffsetMax));
   }
   return std::optional(offset);
 }

@@ -13,6 +13,7 @@
 #include <iterator>
 #include <memory>
 
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::runner {
@@ -27,7 +28,7 @@ constexpr int kScansMax = 20;
 // Returns true if the process has the entry `marker` in its environment. The entries of
 // /proc/PID/environ are NUL-terminated; a NUL is prepended so that only whole entries match.
 bool has_env_marker(const std::string& process, const std::string& marker) {
-  std::ifstream file("/proc/" + process + "/environ", std::ios::binary);
+  std::ifstream file(str_format("/proc/{}/environ", process), std::ios::binary);
   const std::string text = std::string(1, '\0') + std::string(std::istreambuf_iterator<char>(file),
                                                               std::istreambuf_iterator<char>());
   return text.contains(std::string(1, '\0') + marker + std::string(1, '\0'));
@@ -82,8 +83,7 @@ Result<Child> Child::start(const ChildOptions& options) {
   // Mark the child with an environment variable, which its descendants inherit, so that all can be
   // found and killed. The name is unique, so a nested `quorate test` does not overwrite the mark.
   static std::atomic<uint64_t> start_count = 0;
-  const std::string marker_name =
-      "QUORATE_CHILD_" + std::to_string(getpid()) + "_" + std::to_string(++start_count);
+  const std::string marker_name = str_format("QUORATE_CHILD_{}_{}", getpid(), ++start_count);
   system::Program program = {options.argv, options.environment};
   (*program.environment)[marker_name] = "1";
   Result<system::Subprocess> process = system::Subprocess::spawn(program, process_options);

@@ -7,6 +7,7 @@
 #include <filesystem>
 #include <set>
 
+#include "base/format.h"
 #include "programs/runner/fields.h"
 #include "programs/runner/plan/streaming_regex.h"
 
@@ -166,8 +167,9 @@ void warn_about_invalid_patterns(const TestSpec& test, std::vector<std::string>&
     for (const std::string& text : *list) {
       const Result<StreamingRegex> pattern = StreamingRegex::compile(text);
       if (!pattern.ok()) {
-        warnings.push_back(test.name + ": the regular expression '" + text +
-                           "' is invalid and will never match: " + pattern.status().message());
+        warnings.push_back(
+            str_format("{}: the regular expression '{}' is invalid and will never match: {}",
+                       test.name, text, pattern.status().message()));
       }
     }
   }
@@ -220,7 +222,7 @@ void assign_gtest_families(DiscoveredTests& found) {
     // CTest lists the tests of one program consecutively, so it is enough to compare this program
     // with the previous one.
     if (families.empty() || families.back().first != program) {
-      families.emplace_back(program, std::to_string(families.size()) + " " + program.argv[0]);
+      families.emplace_back(program, str_format("{} {}", families.size(), program.argv[0]));
     }
     test.family = families.back().second;
     found.programs.emplace(test.family, std::move(program));
@@ -232,7 +234,7 @@ void assign_gtest_families(DiscoveredTests& found) {
 // Returns the value of a line such as "TimeOut: 1500" from `text`, the contents of the build tree's
 // DartConfiguration.tcl. ctest's JSON listing does not contain these settings.
 std::string find_setting(const std::string& text, const std::string& name) {
-  const size_t at = ("\n" + text).find("\n" + name + ": ");
+  const size_t at = ("\n" + text).find(str_format("\n{}: ", name));
   if (at == std::string::npos) {
     return "";
   }
@@ -333,7 +335,7 @@ Result<DiscoveredTests> discover_ctest_tests(const CtestOptions& options) {
     RETURN_IF_ERROR(text);
     const Status status = read_resources(*text, found->resources);
     if (!status.ok()) {
-      return status.with_message(options.resource_file + ": " + status.message());
+      return status.with_message(str_format("{}: {}", options.resource_file, status.message()));
     }
   }
   const Result<std::string> costs =

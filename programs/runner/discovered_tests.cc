@@ -9,6 +9,7 @@
 #include <fstream>
 #include <iterator>
 
+#include "base/format.h"
 #include "programs/runner/child.h"
 #include "programs/system/subprocess.h"
 
@@ -34,7 +35,7 @@ Result<CapturedOutput> run_and_capture(const LaunchSpec& command) {
   captured.process_exit = child->wait();
   const std::string error = child->start_error();
   if (!error.empty()) {
-    return Status(Code::kUnavailable, "cannot run " + command.argv.front() + ": " + error);
+    return Status(Code::kUnavailable, str_format("cannot run {}: {}", command.argv.front(), error));
   }
   return captured;
 }
@@ -42,7 +43,7 @@ Result<CapturedOutput> run_and_capture(const LaunchSpec& command) {
 Result<std::string> read_text_file(const std::string& path) {
   std::ifstream file(path, std::ios::binary);
   if (!file) {
-    return Status(Code::kNotFound, "cannot read " + path + ": " + std::strerror(errno));
+    return Status(Code::kNotFound, str_format("cannot read {}: {}", path, std::strerror(errno)));
   }
   return std::string(std::istreambuf_iterator<char>(file), std::istreambuf_iterator<char>());
 }

@@ -8,6 +8,7 @@
 #include <cstdio>
 #include <filesystem>
 
+#include "base/format.h"
 #include "programs/runner/glob.h"
 
 namespace quorate::runner {
@@ -120,7 +121,7 @@ void ExternalToolMonitor::handle_line() {
 // suffix " #2", " #3" and so on; otherwise they would be mistaken for retries of the first test.
 void ExternalToolMonitor::handle_result(std::string name, AttemptReport report) {
   for (const std::string base_name = name; results_per_name_.contains(name);) {
-    name = base_name + " #" + std::to_string(++results_per_name_[base_name]);
+    name = str_format("{} #{}", base_name, ++results_per_name_[base_name]);
   }
   results_per_name_[name] = 1;
   emit({ProcessEvent::Type::kResult, process_.id, now_, std::move(name), {}, std::move(report)});
@@ -147,7 +148,7 @@ Status ExternalToolMonitor::read_reports() {
     const Result<std::string> text = read_text_file(path);
     const Status status = text.ok() ? reader_->parse_report(*text) : text.status();
     if (!status.ok()) {
-      return status.with_message(report_label + " is not valid: " + status.message());
+      return status.with_message(str_format("{} is not valid: {}", report_label, status.message()));
     }
   }
   if (!has_new_report) {
@@ -176,7 +177,7 @@ void ExternalToolMonitor::handle_exit(ProcessExit process_exit, Instant now) {
   const std::string error = child_.start_error();
   exit_event.process_exit.could_not_start = !error.empty();
   if (!error.empty()) {
-    report.message = std::string(kCannotRunPrefix) + process_.command.argv.front() + ": " + error;
+    report.message = str_format("{}{}: {}", kCannotRunPrefix, process_.command.argv.front(), error);
   } else if (timed_out_) {
     report.message = time_limit_message(process_.command.time_limit);
   } else if (!status.ok() && (report.outcome == Outcome::kPassed ||

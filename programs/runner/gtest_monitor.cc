@@ -10,6 +10,7 @@
 #include <cstdlib>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/runner/discovered_tests.h"
 #include "programs/runner/fields.h"
 
@@ -224,7 +225,7 @@ void GtestMonitor::handle_exit(ProcessExit process_exit, Instant now) {
   exit_event.report.output = parser_.pending_output();
   if (!error.empty()) {
     exit_event.report.message =
-        std::string(kCannotRunPrefix) + process_.command.argv.front() + ": " + error;
+        str_format("{}{}: {}", kCannotRunPrefix, process_.command.argv.front(), error);
   } else if (timed_out_) {
     exit_event.report.message = time_limit_message(process_.command.time_limit);
   }

@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace quorate::runner {
 namespace {
 
@@ -117,7 +119,7 @@ void SingleTestMonitor::handle_exit(ProcessExit process_exit, Instant now) {
   report.output = output_.text();
   if (!error.empty()) {
     report.outcome = Outcome::kFailed;
-    report.message = std::string(kCannotRunPrefix) + process_.command.argv.front() + ": " + error;
+    report.message = str_format("{}{}: {}", kCannotRunPrefix, process_.command.argv.front(), error);
   } else {
     apply_verdict_rules(process_.command.rules, process_exit, report);
     if (timed_out_) {
@@ -138,7 +140,7 @@ std::string time_limit_message(Duration limit) {
     const std::string fraction = std::to_string(1'000 + millis % 1'000).substr(1);
     text += "." + fraction.substr(0, fraction.find_last_not_of('0') + 1);
   }
-  return "it did not end within " + text + " s";
+  return str_format("it did not end within {} s", text);
 }
 
 }  // namespace quorate::runner

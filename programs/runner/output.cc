@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace quorate::runner {
 namespace {
 
@@ -28,7 +30,7 @@ std::string TruncatedOutput::text() const {
   const uint64_t omitted_bytes = total_bytes_ - head_.size() - tail;
   std::string text = head_;
   if (omitted_bytes > 0) {
-    text += "\n[... " + std::to_string(omitted_bytes) + " bytes left out ...]\n";
+    text += str_format("\n[... {} bytes left out ...]\n", omitted_bytes);
   }
   return text.append(tail_, tail_.size() - tail);
 }

@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "programs/runner/external_tool_monitor.h"
 #include "programs/runner/gtest_monitor.h"
 
@@ -75,7 +76,7 @@ void ProcessPool::start(const TestProcessSpec& process) {
                      : Result<std::unique_ptr<ProcessMonitor>>(Status(Code::kNotFound, reason));
   if (!monitor.ok()) {
     report_start_failure(
-        process.id, std::string(kCannotRunPrefix) + "the command: " + monitor.status().message());
+        process.id, str_format("{}the command: {}", kCannotRunPrefix, monitor.status().message()));
     return;
   }
   if (options_.on_output) {
@@ -102,7 +103,7 @@ ChildOptions ProcessPool::child_options(const LaunchSpec& command) const {
 Result<std::unique_ptr<ProcessMonitor>> ProcessPool::start_monitored(
     const TestProcessSpec& process) const {
   ChildOptions options = child_options(process.command);
-  const std::string report_path = options_.folder + "/" + std::to_string(process.id) + ".json";
+  const std::string report_path = str_format("{}/{}.json", options_.folder, process.id);
   // Read the clock first, because the child may run for a while before its parent is scheduled.
   const Instant started_at = now();
   if (process.kind == ProcessKind::kSuite) {

@@ -5,6 +5,7 @@
 #include <boost/json/parse.hpp>
 #include <filesystem>
 
+#include "base/format.h"
 #include "programs/runner/fields.h"
 #include "programs/runner/glob.h"
 
@@ -24,7 +25,7 @@ bool is_disabled_case(std::string_view name) {
 // ---- list ---------------------------------------------------------------------------------------
 
 Status line_error(size_t number, const std::string& text) {
-  return Status(Code::kInvalidArgument, "line " + std::to_string(number) + ": " + text);
+  return Status(Code::kInvalidArgument, str_format("line {}: {}", number, text));
 }
 
 std::vector<std::string> shell_command(const std::string& text) { return {"sh", "-c", text}; }
@@ -91,9 +92,9 @@ Status read_field(std::string_view name, const json::value& value, size_t line, 
   if (name == "env" && value.is_object()) {
     for (const auto& [key, text] : value.get_object()) {
       if (!text.is_string()) {
-        return line_error(line, "env." + std::string(key) + " must be a string");
+        return line_error(line, str_format("env.{} must be a string", key));
       }
-      test.command.environment.push_back(std::string(key) + "=" + std::string(text.get_string()));
+      test.command.environment.push_back(str_format("{}={}", key, text.get_string()));
     }
     return Status::success();
   }
@@ -131,8 +132,8 @@ Result<std::vector<ListedCase>> read_gtest_list(std::string_view text) {
         const json::value* line = test.if_contains("line");
         const bool has_line = line != nullptr && line->is_int64();
         cases.push_back(
-            {suite_name + "." + text_of(test, "name"),
-             has_line ? text_of(test, "file") + ":" + std::to_string(line->get_int64()) : ""});
+            {str_format("{}.{}", suite_name, text_of(test, "name")),
+             has_line ? str_format("{}:{}", text_of(test, "file"), line->get_int64()) : ""});
       }
     }
   } catch (const std::exception& error) {
@@ -163,8 +164,9 @@ Result<DiscoveredTests> discover_gtest_tests(const TestProgramOptions& options) 
         text.ok() ? read_gtest_list(*text) : Result<std::vector<ListedCase>>(text.status());
     std::filesystem::remove(listing_path, error);
     if (!cases.ok()) {
-      return Status(Code::kInvalidArgument, path + " does not list its tests as GoogleTest does (" +
-                                                describe(captured->process_exit) + ")");
+      return Status(Code::kInvalidArgument,
+                    str_format("{} does not list its tests as GoogleTest does ({})", path,
+                               describe(captured->process_exit)));
     }
     // Drop the user's --gtest_filter, which has already been applied to the listing. Each process
     // later gets a filter that names exactly its tests.
@@ -181,7 +183,7 @@ Result<DiscoveredTests> discover_gtest_tests(const TestProgramOptions& options) 
       test.case_name = each.name;
       test.is_disabled = is_disabled_case(each.name);
       test.unrunnable_reason = test.is_disabled ? "disabled" : "";
-      test.family = path + (options.isolates_tests ? " " + std::to_string(at) : "");
+      test.family = path + (options.isolates_tests ? str_format(" {}", at) : "");
       found.programs.emplace(test.family, program);
       found.tests.push_back(std::move(test));
     }

@@ -10,6 +10,7 @@
 #include <functional>
 #include <set>
 
+#include "base/format.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/fields.h"
 #include "programs/runner/plan/words.h"
@@ -69,7 +70,7 @@ void prepend(Environment& environment, const std::string& name, const std::strin
 json::object settings_of(const PytestOptions& options, int read_fd, int write_fd) {
   return {{"read", read_fd},
           {"write", write_fd},
-          {"worker", "gw" + std::to_string(options.slot)},
+          {"worker", str_format("gw{}", options.slot)},
           {"workers", options.workers},
           {"run", options.run_id},
           {"seed", std::hash<std::string>()(options.run_id) % UINT32_MAX},
@@ -161,7 +162,7 @@ Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
   environment["QUORATE_PYTEST"] = json::serialize(settings);
   // Set the variables that pytest-xdist would set. Plugins and tests rely on them, for example to
   // create a separate database for each process.
-  environment["PYTEST_XDIST_WORKER"] = "gw" + std::to_string(options.slot);
+  environment["PYTEST_XDIST_WORKER"] = str_format("gw{}", options.slot);
   environment["PYTEST_XDIST_WORKER_COUNT"] = std::to_string(options.workers);
   environment["PYTEST_XDIST_TESTRUNUID"] = options.run_id;
   child.inherited_fds = {read_fd, write_fd};
@@ -323,7 +324,7 @@ void PytestMonitor::handle_exit(ProcessExit process_exit, Instant now) {
   const std::string error = child_.start_error();
   exit_event.process_exit.could_not_start = !error.empty();
   if (!error.empty()) {
-    exit_event.report.message = std::string(kCannotRunPrefix) + "pytest: " + error;
+    exit_event.report.message = str_format("{}pytest: {}", kCannotRunPrefix, error);
   } else if (timed_out_ && !files_.empty()) {
     exit_event.report.message = time_limit_message(files_.front().command.time_limit);
   }

@@ -11,6 +11,7 @@
 #include <filesystem>
 #include <fstream>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/runner/discovered_tests.h"
 #include "programs/runner/fields.h"
@@ -42,11 +43,11 @@ std::string project_folder_name(const std::string& project) {
   for (int at = 0; at < 12; ++at, hash >>= 4U) {
     digits += kHex[hash & 15U];
   }
-  return fs::path(project).filename().string() + "-" + digits;
+  return str_format("{}-{}", fs::path(project).filename().string(), digits);
 }
 
 std::string run_file_stem(const std::string& id) {
-  return "run-" + std::string(id.size() < 6 ? 6 - id.size() : 0, '0') + id;
+  return str_format("run-{}{}", std::string(id.size() < 6 ? 6 - id.size() : 0, '0'), id);
 }
 
 std::vector<json::object> parse_json_lines(const std::string& text) {
@@ -234,12 +235,13 @@ Result<PastRun> HistoryStore::load_run(const std::string& id) const {
   const std::vector<json::object> metadata =
       parse_json_lines(read_file_or_empty(fs::path(folder_) / (run_file_stem(run.id) + ".json")));
   if (metadata.empty()) {
-    return Status(Code::kNotFound, "there is no run " + run.id + "; the last one is " +
-                                       std::to_string(numbers.back()));
+    return Status(Code::kNotFound,
+                  str_format("there is no run {}; the last one is {}", run.id, numbers.back()));
   }
   if (number_of(metadata[0], "format") > kHistoryFormat) {
-    return Status(Code::kPreconditionFailed,
-                  "run " + run.id + " was written by a later release: upgrade Quorate to read it");
+    return Status(
+        Code::kPreconditionFailed,
+        str_format("run {} was written by a later release: upgrade Quorate to read it", run.id));
   }
   run.date = text_of(metadata[0], "date");
   run.summary = text_of(metadata[0], "summary");

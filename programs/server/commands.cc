@@ -6,6 +6,7 @@
 #include <filesystem>
 #include <iostream>
 
+#include "base/format.h"
 #include "programs/cli/arguments.h"
 #include "programs/cli/command_context.h"
 #include "programs/system/files.h"
@@ -69,7 +70,7 @@ Status add_audit_files(const std::vector<std::string>& files, AuditLogVerifier& 
     RETURN_IF_ERROR(text);
     const Status status = verifier.add(*text);
     if (!status.ok()) {
-      return status.with_message(file + ": " + status.message());
+      return status.with_message(str_format("{}: {}", file, status.message()));
     }
   }
   return Status::success();
@@ -95,7 +96,7 @@ Status check_audit_denials(const std::string& directory) {
   }
   const Status status = verifier.finish();
   if (!status.ok()) {
-    return status.with_message(std::string(kAuditDenials) + "*.log: " + status.message());
+    return status.with_message(str_format("{}*.log: {}", kAuditDenials, status.message()));
   }
   return Status::success();
 }
@@ -198,11 +199,12 @@ int list_certificates(const std::string& directory) {
     }
   }
   if (error) {
-    return report_failure(Status(Code::kNotFound, directory + ": " + error.message()));
+    return report_failure(
+        Status(Code::kNotFound, str_format("{}: {}", directory, error.message())));
   }
   std::sort(files.begin(), files.end());
   for (const std::string& file : files) {
-    const Result<std::string> text = describe_certificate(directory + "/" + file);
+    const Result<std::string> text = describe_certificate(str_format("{}/{}", directory, file));
     std::cout << file << "  " << (text.ok() ? *text : text.status().message()) << "\n";
   }
   return 0;
@@ -216,7 +218,7 @@ int create_certificate(const std::string& directory, const CertificateSpec& requ
   if (!status.ok()) {
     return report_failure(status);
   }
-  const std::string stem = directory + "/" + request.file;
+  const std::string stem = str_format("{}/{}", directory, request.file);
   std::cout << "made " << stem << ".pem and " << stem << ".key\n";
   return 0;
 }
@@ -254,8 +256,8 @@ int certs_main(const Args& args) {
   for (const std::string& arg : arguments->words) {
     if (is_node_cert ? !is_number(arg) : !is_safe_name(arg)) {
       return report_usage_error(
-          "certs",
-          "'" + arg + "' is not a " + (is_node_cert ? "valid node number" : "valid client name"));
+          "certs", str_format("'{}' is not a {}", arg,
+                              is_node_cert ? "valid node number" : "valid client name"));
     }
   }
   const std::vector<std::string> hosts =

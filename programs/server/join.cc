@@ -10,6 +10,7 @@
 #include <filesystem>
 #include <thread>
 
+#include "base/format.h"
 #include "clients/http/http_client.h"
 #include "node/storage/storage.h"
 #include "server/access/startup_files.h"
@@ -99,9 +100,9 @@ Status check_format_level(const json::object& status) {
   const int64_t level = field->get_int64();
   if (level > state::kFormatLevel) {
     return Status(Code::kPreconditionFailed,
-                  "the cluster has been upgraded to format level " + std::to_string(level) +
-                      ", and this release knows level " + std::to_string(state::kFormatLevel) +
-                      "; start the release that the other nodes run");
+                  str_format("the cluster has been upgraded to format level {}, and this release "
+                             "knows level {}; start the release that the other nodes run",
+                             level, state::kFormatLevel));
   }
   // A node that is not ready may not have learned the active level yet.
   if (level < node::kPreviousReleaseLevel && field_equals(status, "ready", true)) {
@@ -131,9 +132,8 @@ Result<json::object> apply_cluster_status(const client::HttpResponse& response, 
     return invalid_status;
   }
   if (config.cluster_id != id && config.cluster_id != Config().cluster_id) {
-    return Status(Code::kInvalidArgument, response.node + " belongs to cluster " +
-                                              std::to_string(id) + ", not to cluster " +
-                                              std::to_string(config.cluster_id));
+    return Status(Code::kInvalidArgument, str_format("{} belongs to cluster {}, not to cluster {}",
+                                                     response.node, id, config.cluster_id));
   }
   RETURN_IF_ERROR(check_format_level(body.get_object()));
   config.cluster_id = id;

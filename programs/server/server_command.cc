@@ -10,6 +10,7 @@
 #include <iostream>
 #include <set>
 
+#include "base/format.h"
 #include "node/runtime/crash_loop_guard.h"
 #include "os/loop.h"
 #include "os/process.h"
@@ -74,12 +75,13 @@ std::string keys_help() {
     std::string& text = key.is_advanced() ? advanced : common;
     std::string default_suffix;
     if (!key.default_value.empty()) {
-      default_suffix = " [" + std::string(key.default_value) + "]";
+      default_suffix = str_format(" [{}]", key.default_value);
     }
     text += cli::format_help_entry("  " + flag_of(key.name), std::string(key.help) + default_suffix,
                                    28);
   }
-  return common + "\nAdvanced settings, which few installations need to change:\n\n" + advanced;
+  return str_format("{}\nAdvanced settings, which few installations need to change:\n\n{}", common,
+                    advanced);
 }
 
 bool asks_for_help(const Args& args) {
@@ -103,7 +105,7 @@ class PidFile {
     const Result<system::File> file = system::create_file(path_);
     RETURN_IF_ERROR(file);
     written_ = true;
-    RETURN_IF_ERROR(system::write_file(file->get(), std::to_string(getpid()) + "\n", path_));
+    RETURN_IF_ERROR(system::write_file(file->get(), str_format("{}\n", getpid()), path_));
     if (std::fflush(file->get()) != 0) {
       return system::write_error(path_);
     }
@@ -140,7 +142,7 @@ Logger::Sink make_log_sink(const Config& config) {
   }
   // Capture the node id by reference, because the id may change when the node joins a cluster.
   return [sink = standard_error_sink(), &node = config.node](std::string_view line) {
-    sink(std::string(line.substr(0, line.size() - 1)) + " process=" + std::to_string(node) + "\n");
+    sink(str_format("{} process={}\n", line.substr(0, line.size() - 1), node));
   };
 }
 
@@ -159,7 +161,7 @@ int run_node(Config config, const std::vector<std::string>& warnings) {
     return exit_code_of(limit_status);
   }
   if (const Status joined = join_cluster(config, log); !joined.ok()) {
-    log.error("failed", {{"reason", "cannot join: " + joined.to_string()}});
+    log.error("failed", {{"reason", str_format("cannot join: {}", joined.to_string())}});
     return exit_code_of(joined);
   }
   Result<std::unique_ptr<NodeRuntime>> opened =
@@ -227,10 +229,11 @@ std::vector<std::string> collect_warnings(const Config& config, const ConfigSour
   constexpr int64_t kCertExpiryWarningDays = 30;
   const Result<int64_t> days = days_left(config.tls_certificate);
   if (config.tls() && days.ok() && *days < kCertExpiryWarningDays) {
-    warnings.push_back("the certificate " + config.tls_certificate +
-                       (*days < 0 ? " has expired: other nodes and clients refuse it. Create"
-                                  : " expires in " + std::to_string(*days) + " days: create") +
-                       " a new one with 'quorate certs', and copy it to the node");
+    warnings.push_back(
+        str_format("the certificate {}{} a new one with 'quorate certs', and copy it to the node",
+                   config.tls_certificate,
+                   *days < 0 ? " has expired: other nodes and clients refuse it. Create"
+                             : str_format(" expires in {} days: create", *days)));
   }
   if (const Status status = check_peers_accept_certificate(startup_files_of(config));
       !status.ok() && days.ok() && *days >= 0) {
@@ -248,10 +251,10 @@ std::vector<std::string> collect_warnings(const Config& config, const ConfigSour
   for (const std::string& host : hosts) {
     if (const Result<bool> is_valid = is_valid_for(config.tls_certificate, host);
         is_valid.ok() && !*is_valid) {
-      warnings.push_back(
-          "the certificate " + config.tls_certificate + " is not valid for " + host +
-          ", which this node advertises, so clients that connect to that host refuse "
-          "it. Create one that names the host with 'quorate certs'");
+      warnings.push_back(str_format(
+          "the certificate {} is not valid for {}, which this node advertises, so clients that "
+          "connect to that host refuse it. Create one that names the host with 'quorate certs'",
+          config.tls_certificate, host));
     }
   }
   return warnings;
@@ -336,8 +339,7 @@ int config_main(const Args& args) {
     return 0;
   }
   if (args[0] != "check" && args[0] != "show") {
-    return report_config_error("no such command: config " + args[0] + "\n" +
-                               std::string(kConfigHelp));
+    return report_config_error(str_format("no such command: config {}\n{}", args[0], kConfigHelp));
   }
   Args rest(args.begin() + 1, args.end());
   if (!rest.empty() && !rest[0].starts_with("--")) {

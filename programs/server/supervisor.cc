@@ -4,6 +4,7 @@
 #include <csignal>
 #include <optional>
 
+#include "base/format.h"
 #include "listener/listener.h"
 #include "os/clock.h"
 #include "programs/server/commands.h"
@@ -76,7 +77,7 @@ class MachineSupervisor {
     const Config config = config_of(process);
     std::string text = "the node was removed from the cluster, so it is not started";
     if (process != 0) {
-      text += "; to run it as a new node, delete " + config.data + " and restart";
+      text += str_format("; to run it as a new node, delete {} and restart", config.data);
     }
     log_.info("process", {{"node", config.node}, {"message", text}});
   }

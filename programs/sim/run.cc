@@ -5,6 +5,7 @@
 #include <iterator>
 #include <sstream>
 
+#include "base/format.h"
 #include "programs/sim/safety_checker.h"
 #include "programs/sim/workloads/blocking_pop_workload.h"
 #include "programs/sim/workloads/index_workload.h"
@@ -162,8 +163,8 @@ class Simulation {
       difference = safety_checker_.find_divergence();
     }
     if (!difference.empty() && first_failure().empty()) {
-      failure_ = "not healed " + format_sim_time(plan_.heal_timeout) +
-                 " after the last fault: " + difference;
+      failure_ = str_format("not healed {} after the last fault: {}",
+                            format_sim_time(plan_.heal_timeout), difference);
     }
   }
 
@@ -175,8 +176,8 @@ class Simulation {
     }
     for (const ActiveWorkload& active : workloads_) {
       if (!active.workload.idle() && first_failure().empty()) {
-        failure_ = "a healed cluster " + std::string(active.not_idle_message) + ": " +
-                   active.workload.describe_unfinished();
+        failure_ = str_format("a healed cluster {}: {}", active.not_idle_message,
+                              active.workload.describe_unfinished());
       }
     }
     // It is enough that the replicas are equal at one instant. A group's background work may keep
@@ -271,8 +272,8 @@ SimulationReport run_simulation(const SimulationPlan& plan, uint64_t seed,
     simulation.fill_report(report);
   }
   if (report.failure.empty() && !leak_token.expired()) {
-    report.failure = "the nodes never freed " + std::to_string(leak_token.use_count()) +
-                     " of their client connections";
+    report.failure =
+        str_format("the nodes never freed {} of their client connections", leak_token.use_count());
   }
   return report;
 }

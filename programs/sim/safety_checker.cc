@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "rpc/frame.h"
 
@@ -10,7 +11,7 @@ namespace quorate::sim {
 namespace {
 
 std::string replica_label(NodeId id, GroupId group) {
-  return "node " + std::to_string(id.value()) + " group " + std::to_string(group.value()) + ": ";
+  return str_format("node {} group {}: ", id, group);
 }
 
 bool is_vote_or_ack(const Buffer& bytes) {
@@ -48,9 +49,8 @@ std::string RaftPromises::record(NodeId from, GroupId group, const raft::Message
   VoteAndAck& promise = promises_[{from, group}];
   if (vote != nullptr) {
     if (message.term == promise.vote_term && message.to != promise.candidate) {
-      return replica_label(from, group) + "votes for node " + std::to_string(message.to.value()) +
-             " in term " + std::to_string(message.term.value()) + ", but already voted for node " +
-             std::to_string(promise.candidate.value());
+      return str_format("{}votes for node {} in term {}, but already voted for node {}",
+                        replica_label(from, group), message.to, message.term, promise.candidate);
     }
     if (message.term > promise.vote_term) {
       promise.vote_term = message.term;
@@ -75,13 +75,12 @@ std::string RaftPromises::check(NodeId id, GroupId group, const raft::Node& raft
   const VoteAndAck& promise = found->second;
   const bool voted = raft.term() == promise.vote_term && raft.vote() == promise.candidate;
   if (raft.term() < promise.vote_term || (raft.term() == promise.vote_term && !voted)) {
-    return replica_label(id, group) + "was restarted and has forgotten its vote in term " +
-           std::to_string(promise.vote_term.value());
+    return str_format("{}was restarted and has forgotten its vote in term {}",
+                      replica_label(id, group), promise.vote_term);
   }
   if (raft.term() == promise.ack_term && raft.last_index() < promise.acked_index) {
-    return replica_label(id, group) + "was restarted and has entries only up to " +
-           std::to_string(raft.last_index().value()) + ", but had acknowledged " +
-           std::to_string(promise.acked_index.value());
+    return str_format("{}was restarted and has entries only up to {}, but had acknowledged {}",
+                      replica_label(id, group), raft.last_index(), promise.acked_index);
   }
   return "";
 }
@@ -170,8 +169,7 @@ void SafetyChecker::check_decodable(NodeId id, const node::Node& node) {
   const auto& failures = node.background_failures().by_task;
   if (const auto found = failures.find("undecodable_command");
       found != failures.end() && !cluster_.has_run_newer_release(id)) {
-    record_violation(
-        id, "node " + std::to_string(id.value()) + ": " + found->second.last_error.to_string());
+    record_violation(id, str_format("node {}: {}", id, found->second.last_error.to_string()));
   }
 }
 
@@ -220,9 +218,9 @@ void SafetyChecker::observe(NodeId id, const node::Group& group, ObservedReplica
 void SafetyChecker::check_role(NodeId id, const node::Group& group, ObservedReplica& observed) {
   const raft::Node& raft = group.raft();
   if (world_.tracing()) {
-    world_.trace(id, "group " + std::to_string(group.id().value()) + " " + name_of(raft.role()) +
-                         " in term " + text(raft.term()) + ", last " + text(raft.last_index()) +
-                         ", commit " + text(raft.commit()));
+    world_.trace(id, str_format("group {} {} in term {}, last {}, commit {}", group.id(),
+                                name_of(raft.role()), text(raft.term()), text(raft.last_index()),
+                                text(raft.commit())));
   }
   const bool became_leader = raft.role() == raft::Role::kLeader &&
                              (observed.role != raft::Role::kLeader || observed.term != raft.term());
@@ -237,9 +235,9 @@ void SafetyChecker::check_role(NodeId id, const node::Group& group, ObservedRepl
   }
   const auto [it, inserted] = history.leaders.emplace(raft.term(), id);
   if (!inserted && it->second != id) {
-    report_violation(id, group,
-                     "leads in term " + text(raft.term()) + ", and so did node " +
-                         std::to_string(it->second.value()));
+    report_violation(
+        id, group,
+        str_format("leads in term {}, and so did node {}", text(raft.term()), it->second));
   }
   check_leader_completeness(id, group, history);
   check_leases(id, group);
@@ -255,10 +253,10 @@ void SafetyChecker::check_leases(NodeId id, const node::Group& group) {
     }
     if (peer != nullptr && peer->raft().term() < group.raft().term() &&
         peer->raft().lease_read_index(cluster_.clock(other).monotonic_now()).has_value()) {
-      report_violation(id, group,
-                       "leads in term " + text(group.raft().term()) + " while the lease of node " +
-                           std::to_string(other.value()) + " in term " + text(peer->raft().term()) +
-                           " is still valid");
+      report_violation(
+          id, group,
+          str_format("leads in term {} while the lease of node {} in term {} is still valid",
+                     text(group.raft().term()), other, text(peer->raft().term())));
     }
   }
 }
@@ -272,9 +270,10 @@ void SafetyChecker::check_leader_completeness(NodeId id, const node::Group& grou
     --last_committed_index;
   }
   if (raft.last_index().value() < last_committed_index) {
-    report_violation(id, group,
-                     "was elected with a log that ends at index " + text(raft.last_index()) +
-                         ", but index " + std::to_string(last_committed_index) + " is committed");
+    report_violation(
+        id, group,
+        str_format("was elected with a log that ends at index {}, but index {} is committed",
+                   text(raft.last_index()), last_committed_index));
     return;
   }
   const uint64_t first = std::max<uint64_t>({1, raft.first_index().value(),
@@ -284,10 +283,10 @@ void SafetyChecker::check_leader_completeness(NodeId id, const node::Group& grou
   for (uint64_t i = first; i <= last_committed_index; ++i) {
     const Term committed_term = history.entries[i].term;
     if (!committed_term.none() && raft.term_at(Index(i)) != committed_term) {
-      report_violation(id, group,
-                       "was elected with entry " + std::to_string(i) + " of term " +
-                           text(raft.term_at(Index(i))) + ", but that of term " +
-                           text(committed_term) + " is committed");
+      report_violation(
+          id, group,
+          str_format("was elected with entry {} of term {}, but that of term {} is committed", i,
+                     text(raft.term_at(Index(i))), text(committed_term)));
       return;
     }
   }
@@ -310,17 +309,17 @@ void SafetyChecker::check_commit(NodeId id, const node::Group& group, ObservedRe
     const raft::Entry* const entry = raft.entry_at(Index(i));
     const uint64_t hash = entry == nullptr ? 0 : hash_of(*entry);
     if (!committed_entry.term.none() && committed_entry.term != term) {
-      report_violation(id, group,
-                       "committed entry " + std::to_string(i) + " of term " + text(term) +
-                           ", but node " + std::to_string(committed_entry.first_seen_node.value()) +
-                           " committed that of term " + text(committed_entry.term));
+      report_violation(
+          id, group,
+          str_format("committed entry {} of term {}, but node {} committed that of term {}", i,
+                     text(term), committed_entry.first_seen_node, text(committed_entry.term)));
       return;
     }
     if (committed_entry.hash != 0 && hash != 0 && committed_entry.hash != hash) {
-      report_violation(id, group,
-                       "entry " + std::to_string(i) + " differs from that of node " +
-                           std::to_string(committed_entry.first_seen_node.value()) +
-                           " although their terms are equal");
+      report_violation(
+          id, group,
+          str_format("entry {} differs from that of node {} although their terms are equal", i,
+                     committed_entry.first_seen_node));
       return;
     }
     if (committed_entry.term.none()) {
@@ -346,9 +345,10 @@ void SafetyChecker::check_config(NodeId id, const node::Group& group, ObservedRe
       continue;
     }
     if (raft.config_index() < i) {
-      report_violation(id, group,
-                       "uses the configuration of entry " + text(raft.config_index()) +
-                           ", but its log has a newer one at " + text(i));
+      report_violation(
+          id, group,
+          str_format("uses the configuration of entry {}, but its log has a newer one at {}",
+                     text(raft.config_index()), text(i)));
     }
     return;
   }
@@ -371,8 +371,8 @@ void SafetyChecker::check_digest(NodeId id, const node::Group& group, ObservedRe
   const auto compare = [&](std::map<Index, uint64_t>& values, uint64_t value, const char* what) {
     if (values.emplace(group.applied(), value).first->second != value) {
       report_violation(id, group,
-                       std::string("has ") + what +
-                           " that differs from a peer's at applied index " + text(group.applied()));
+                       str_format("has {} that differs from a peer's at applied index {}", what,
+                                  text(group.applied())));
     }
     if (values.size() > kDigestsMax) {
       values.erase(values.begin());
@@ -402,15 +402,15 @@ std::string SafetyChecker::find_divergence() {
     const GroupId id(g);
     const NodeId leader = cluster_.leader_of(id);
     if (leader.none()) {
-      return "group " + std::to_string(g) + " has no leader" + describe_replicas(id);
+      return str_format("group {} has no leader{}", g, describe_replicas(id));
     }
     const node::Group& leader_group = *cluster_.node(leader)->group(id);
     const raft::Config& config = leader_group.raft().config();
     if (config.joint()) {
-      return "group " + std::to_string(g) + " is still in joint consensus";
+      return str_format("group {} is still in joint consensus", g);
     }
     if (std::count(config.voters.begin(), config.voters.end(), leader) == 0) {
-      return "group " + std::to_string(g) + " has a leader that is not a voter";
+      return str_format("group {} has a leader that is not a voter", g);
     }
     for (const NodeId peer : cluster_.ids()) {
       const bool member = std::count(config.voters.begin(), config.voters.end(), peer) +
@@ -421,15 +421,15 @@ std::string SafetyChecker::find_divergence() {
       }
       node::Node* const node = cluster_.node(peer);
       const node::Group* const group = node == nullptr ? nullptr : node->group(id);
-      const std::string label =
-          "node " + std::to_string(peer.value()) + " group " + std::to_string(g);
+      const std::string label = str_format("node {} group {}", peer, g);
       if (group == nullptr) {
         return label + " is not running";
       }
       if (group->applied() != leader_group.raft().last_index() || group->raft().has_holes()) {
-        return label + " applied " + text(group->applied()) + " of " +
-               text(leader_group.raft().last_index()) +
-               (group->raft().has_holes() ? ", with lost entries" : "") + describe_replicas(id);
+        return str_format("{} applied {} of {}{}{}", label, text(group->applied()),
+                          text(leader_group.raft().last_index()),
+                          group->raft().has_holes() ? ", with lost entries" : "",
+                          describe_replicas(id));
       }
       if (group->machine().digest() != leader_group.machine().digest()) {
         return label + " has a state digest that differs from its leader's";
@@ -453,8 +453,7 @@ uint64_t SafetyChecker::committed_entries() const {
 }
 
 void SafetyChecker::report_violation(NodeId id, const node::Group& group, const std::string& what) {
-  record_violation(id, "node " + std::to_string(id.value()) + " group " +
-                           std::to_string(group.id().value()) + ": " + what);
+  record_violation(id, str_format("node {} group {}: {}", id, group.id(), what));
 }
 
 void SafetyChecker::record_violation(NodeId id, const std::string& what) {

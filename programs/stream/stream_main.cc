@@ -13,6 +13,7 @@
 #include <map>
 #include <sstream>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "base/text.h"
 #include "clients/http/http_client.h"
@@ -226,7 +227,7 @@ std::string parse_options(const std::vector<std::string>& args, Options& options
       *string_option->second = value;
     } else if (!quorate::parse_whole_number(value, *number_option->second) ||
                *number_option->second == 0) {
-      return args[i - 1] + " must be a number above 0, not " + value;
+      return str_format("{} must be a number above 0, not {}", args[i - 1], value);
     }
   }
   options.drop_state = quorate::service::stream::with_kept_steps(options.drop_state, keep_state);
@@ -314,7 +315,7 @@ int run_worker(quorate::stream::WorkerOptions options) {
   if (options.name.empty()) {
     char host[256] = {};
     (void)::gethostname(host, sizeof(host) - 1);
-    options.name = std::string(host) + "-" + std::to_string(::getpid());
+    options.name = str_format("{}-{}", host, ::getpid());
   }
   const quorate::system::GracefulStop stop;
   const auto worker = quorate::stream::Worker::make(options);

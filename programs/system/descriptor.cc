@@ -12,6 +12,8 @@
 #include <cstring>
 #include <string>
 
+#include "base/format.h"
+
 namespace quorate::system {
 
 void Descriptor::close() {
@@ -63,7 +65,7 @@ bool write_all(int descriptor, std::string_view bytes) {
 
 Status errno_status(std::string_view what) {
   const std::string reason = std::strerror(errno);
-  return Status(Code::kUnavailable, std::string(what) + ": " + reason);
+  return Status(Code::kUnavailable, str_format("{}: {}", what, reason));
 }
 
 }  // namespace quorate::system

@@ -10,6 +10,7 @@
 #include <cstring>
 #include <filesystem>
 
+#include "base/format.h"
 #include "programs/system/descriptor.h"
 
 namespace quorate::system {
@@ -24,7 +25,7 @@ bool is_environment_error(int error) {
 Status read_error(const std::string& path) {
   const std::string display_name = path == "-" ? "standard input" : path;
   return Status(is_environment_error(errno) ? Code::kUnavailable : Code::kNotFound,
-                "cannot read " + display_name + ": " + std::strerror(errno));
+                str_format("cannot read {}: {}", display_name, std::strerror(errno)));
 }
 
 bool is_directory(const std::string& path) {
@@ -168,7 +169,7 @@ Status sync_path(const std::string& path) {
 
 Status write_error(const std::string& path) {
   return Status(is_environment_error(errno) ? Code::kUnavailable : Code::kInvalidArgument,
-                "cannot write " + path + ": " + std::strerror(errno));
+                str_format("cannot write {}: {}", path, std::strerror(errno)));
 }
 
 std::string state_folder() {

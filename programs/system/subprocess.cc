@@ -12,6 +12,7 @@
 #include <filesystem>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "programs/system/descriptor.h"
 
 namespace quorate::system {
@@ -166,7 +167,7 @@ Result<Subprocess> Subprocess::spawn(const Program& program, const ProcessOption
   std::vector<std::string> variables;
   if (program.environment.has_value()) {
     for (const auto& [name, value] : *program.environment) {
-      variables.push_back(name + "=" + value);
+      variables.push_back(str_format("{}={}", name, value));
     }
   }
   const std::vector<char*> argv = to_c_strings(program.argv);

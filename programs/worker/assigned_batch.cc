@@ -5,6 +5,7 @@
 #include <map>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/runner/plan/run_verdict.h"
 #include "programs/runner/plan/verdict.h"
 #include "programs/worker/result_text.h"
@@ -104,7 +105,7 @@ void AssignedBatch::handle(const runner::ProcessEvent& event) {
   if (!machine_error_ && (event.is_machine_error || (is_error && is_in_collected_file))) {
     machine_error_ = event.report;
     if (is_error) {
-      machine_error_->message = event.name + ": " + event.report.message;
+      machine_error_->message = str_format("{}: {}", event.name, event.report.message);
     } else if (!run_payload_.pytest_command.empty() && machine_error_->message.empty()) {
       machine_error_->message =
           "pytest cannot start: it ended with " + describe(event.process_exit);
@@ -370,7 +371,7 @@ TaskResult AssignedBatch::combined_result(const Task& task, Instant now) const {
   for (TestResultRecord& record : records) {
     if (record.has_failed() && ++failed == 1) {
       report = record.report();
-      report.message = record.name + ": " + report.message;
+      report.message = str_format("{}: {}", record.name, report.message);
     }
     for (runner::Attempt& attempt : record.attempts) {
       // Clocks differ between machines, so start times are sent relative to the start of the job.
@@ -378,8 +379,8 @@ TaskResult AssignedBatch::combined_result(const Task& task, Instant now) const {
     }
   }
   if (failed > 1) {
-    report.message = std::to_string(failed) + " of " + std::to_string(records.size()) +
-                     " tests failed; the first one is " + report.message;
+    report.message = str_format("{} of {} tests failed; the first one is {}", failed,
+                                records.size(), report.message);
   }
   // One invocation of a tool such as `go test` (a "suite") passes even if it finds no tests. The
   // client checks separately that the run as a whole has at least one test.

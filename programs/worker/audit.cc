@@ -6,6 +6,7 @@
 #include <map>
 #include <set>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/runner/plan/words.h"
 #include "programs/worker/live_output_reader.h"
@@ -43,8 +44,9 @@ void check_results(const std::map<uint64_t, const verbs::AuditEntry*>& audit_ent
     const verbs::AttemptId attempt = parse_attempt(result.attempt_id);
     const auto audit_entry = audit_entries.find(attempt.task.value());
     if (audit_entry == audit_entries.end() || audit_entry->second->token != attempt.token) {
-      violations.push_back(result.test + ": the report uses the result of attempt " +
-                           result.attempt_id + ", which the cluster did not accept");
+      violations.push_back(str_format(
+          "{}: the report uses the result of attempt {}, which the cluster did not accept",
+          result.test, result.attempt_id));
     }
   }
 }
@@ -81,7 +83,7 @@ std::vector<std::string> check_audit(const verbs::AuditPage& audit,
   }
   std::map<uint64_t, const verbs::AuditEntry*> audit_entries;
   for (const verbs::AuditEntry& entry : audit.tasks) {
-    const std::string task = "task " + std::to_string(entry.task.value());
+    const std::string task = str_format("task {}", entry.task);
     if (!audit_entries.emplace(entry.task.value(), &entry).second) {
       violations.push_back(task + " has two accepted results");
     }
@@ -96,13 +98,13 @@ std::vector<std::string> check_audit(const verbs::AuditPage& audit,
   }
   for (uint64_t task = 1; task <= audit.submitted; ++task) {
     if (!audit_entries.contains(task)) {
-      violations.push_back("task " + std::to_string(task) + " is missing");
+      violations.push_back(str_format("task {} is missing", task));
     }
   }
   if (audit.ended != audit.submitted || audit_entries.size() != audit.submitted) {
-    violations.push_back(humanize(audit.submitted, "task") + " submitted, " +
-                         humanize(audit.ended) + " ended, " + humanize(audit_entries.size()) +
-                         " with an audit record");
+    violations.push_back(str_format("{} submitted, {} ended, {} with an audit record",
+                                    humanize(audit.submitted, "task"), humanize(audit.ended),
+                                    humanize(audit_entries.size())));
   }
   check_results(audit_entries, results, violations);
   return violations;
@@ -119,8 +121,8 @@ Result<TestExitCode> show_output(const runner::HistoryStore& store, const TestOp
       past_run->results.begin(), past_run->results.end(),
       [&options](const PastResult& result) { return result.test == options.tool_args[0]; });
   if (found == past_run->results.end() || found->attempt_id.empty()) {
-    return Status(Code::kNotFound,
-                  "no worker has run " + options.tool_args[0] + " in the run " + past_run->id);
+    return Status(Code::kNotFound, str_format("no worker has run {} in the run {}",
+                                              options.tool_args[0], past_run->id));
   }
   if (!past_run->args.empty() && past_run->args.front() == "pytest") {
     // pytest captures the output of its tests itself, so there is nothing more to fetch from the
@@ -164,8 +166,9 @@ Result<TestExitCode> show_audit(const runner::HistoryStore& store, const TestOpt
     RETURN_IF_ERROR(found);
     past_run = std::move(*found);
     if (past_run.cluster_run.empty()) {
-      return Status(Code::kInvalidArgument,
-                    "run " + past_run.id + " ran locally; only runs on a cluster can be audited");
+      return Status(
+          Code::kInvalidArgument,
+          str_format("run {} ran locally; only runs on a cluster can be audited", past_run.id));
     }
     run = {.name = past_run.cluster_run, .pool = past_run.pool};
   }

@@ -17,6 +17,7 @@
 #include <string>
 #include <thread>
 
+#include "base/format.h"
 #include "base/status.h"
 #include "base/text.h"
 #include "programs/runner/process_pool.h"
@@ -64,7 +65,7 @@ Result<std::string> read_stdin() {
 bool has_unread_stdin() {
   struct stat stdin_stat = {};
   struct stat parent_stdin_stat = {};
-  const std::string path = "/proc/" + std::to_string(getppid()) + "/fd/0";
+  const std::string path = str_format("/proc/{}/fd/0", getppid());
   if (fstat(STDIN_FILENO, &stdin_stat) != 0 || stat(path.c_str(), &parent_stdin_stat) != 0 ||
       (stdin_stat.st_dev == parent_stdin_stat.st_dev &&
        stdin_stat.st_ino == parent_stdin_stat.st_ino)) {
@@ -310,7 +311,9 @@ class RemoteExecution {
     }
   }
 
-  void print_message(const std::string& text) { context_.io().error("quorate: " + text + "\n"); }
+  void print_message(const std::string& text) {
+    context_.io().error(str_format("quorate: {}\n", text));
+  }
 
   int fail(const std::string& text) {
     print_message(text);
@@ -330,10 +333,11 @@ class RemoteExecution {
     const Result<std::vector<runner::WorkerState>> workers = client_.workers(remote_.run.pool);
     const std::string pool = "the pool " + remote_.run.pool;
     if (workers.ok() && workers->empty()) {
-      print_message("waiting: " + pool + " has no worker; 'quorate worker' starts one");
+      print_message(str_format("waiting: {} has no worker; 'quorate worker' starts one", pool));
     } else {
-      print_message("waiting for a worker in " + pool +
-                    " with enough free resources; see 'quorate workers list'");
+      print_message(str_format(
+          "waiting for a worker in {} with enough free resources; see 'quorate workers list'",
+          pool));
     }
   }
 
@@ -367,10 +371,10 @@ class RemoteExecution {
                          latest_update_.output_size, printed_bytes);
     (void)system::write_all(STDOUT_FILENO, rest.text);
     if (rest.missing_bytes > 0 || !details.ok()) {
-      print_message((details.ok() ? std::to_string(rest.missing_bytes) + " bytes"
-                                  : std::string("The last bytes")) +
-                    " of the output are missing: " + latest_update_.worker +
-                    " did not deliver them");
+      print_message(str_format(
+          "{} of the output are missing: {} did not deliver them",
+          details.ok() ? str_format("{} bytes", rest.missing_bytes) : std::string("The last bytes"),
+          latest_update_.worker));
     }
   }
 
@@ -399,7 +403,7 @@ class RemoteExecution {
     const runner::AttemptReport& report = *latest_update_.report;
     std::string worker_suffix;
     if (!latest_update_.worker.empty()) {
-      worker_suffix = " (on " + latest_update_.worker + ")";
+      worker_suffix = str_format(" (on {})", latest_update_.worker);
     }
     switch (report.outcome) {
       case runner::Outcome::kTimedOut:

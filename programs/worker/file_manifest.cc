@@ -12,6 +12,7 @@
 #include <boost/json/serialize.hpp>
 #include <memory>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "clients/http/json_bytes.h"
 #include "programs/cli/requests.h"
@@ -76,10 +77,11 @@ Result<FileManifest> parse_manifest(std::string_view text) {
   }
   const uint64_t format = cli::get_number(value.get_object(), "format");
   if (format > kManifestFormat) {
-    return Status(Code::kInvalidArgument, "the file list has format " + std::to_string(format) +
-                                              ", and this worker reads format " +
-                                              std::to_string(kManifestFormat) +
-                                              ": upgrade the worker");
+    return Status(
+        Code::kInvalidArgument,
+        str_format(
+            "the file list has format {}, and this worker reads format {}: upgrade the worker",
+            format, kManifestFormat));
   }
   FileManifest manifest;
   manifest.roots = runner::strings_of(runner::array_of(value.get_object(), "roots"));

@@ -11,6 +11,7 @@
 #include <sstream>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/runner/glob.h"
 #include "programs/system/descriptor.h"
 #include "programs/system/files.h"
@@ -49,8 +50,8 @@ Status ArtifactCollector::fetch_file(const PskStream& worker, const ManifestFile
     if (digests_[path] == file.digest) {
       return Status::success();
     }
-    path.replace_filename(original_path.stem().string() + "." + std::to_string(number) +
-                          original_path.extension().string());
+    path.replace_filename(str_format("{}.{}{}", original_path.stem().string(), number,
+                                     original_path.extension().string()));
   }
   std::error_code error;
   fs::create_directories(path.parent_path(), error);
@@ -59,8 +60,7 @@ Status ArtifactCollector::fetch_file(const PskStream& worker, const ManifestFile
       system::AtomicFileWriter::open(path, {.temp_suffix = ".quorate-part"});
   bool is_written = out.ok();
   for (uint64_t offset = 0; offset < file.size && is_written;) {
-    const Result<std::string> chunk =
-        worker.call("read " + std::to_string(offset) + " " + file.path);
+    const Result<std::string> chunk = worker.call(str_format("read {} {}", offset, file.path));
     if (!chunk.ok() || chunk->size() <= kDataResponsePrefix.size()) {
       break;
     }
@@ -167,7 +167,8 @@ void FileSender::collect(ArtifactCollector& collector) {
     const Status status = worker.ok() ? collector.fetch(*worker) : worker.status();
     lock.lock();
     if (!status.ok()) {
-      errors_.push_back("Files of the worker at " + address + " are missing: " + status.message());
+      errors_.push_back(
+          str_format("Files of the worker at {} are missing: {}", address, status.message()));
     }
   }
 }

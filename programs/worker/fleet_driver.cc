@@ -21,6 +21,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/plan/run_verdict.h"
 #include "programs/runner/plan/words.h"
@@ -263,14 +264,14 @@ void RunProgressPoller::poll_workers(TaskClient& client) {
       ++excluded_count;
     }
     if (reported_worker_errors_.insert(line).second) {
-      text += "Excluding worker " + runner::strip_control_codes(line) + "\n";
+      text += str_format("Excluding worker {}\n", runner::strip_control_codes(line));
       std::string output;
       if (worker != workers->end()) {
         output = fetch_text(worker->address, std::to_string(run->number.value()), secret_key_,
                             kMachineErrorTextName);
       }
       for (const std::string& entry : runner::split_lines(output)) {
-        text += "    " + runner::strip_control_codes(entry) + "\n";
+        text += str_format("    {}\n", runner::strip_control_codes(entry));
       }
     }
   }
@@ -423,7 +424,8 @@ class FleetDriver {
       run_payload.pytest_command = options_.pytest_command->argv;
     }
     const std::string project = fs::path(run_payload.folder).filename().string();
-    run_.name = project + "-" + options_.test_options.tool + "-" + secret_key_.substr(0, 8);
+    run_.name =
+        str_format("{}-{}-{}", project, options_.test_options.tool, secret_key_.substr(0, 8));
     run_.pool = options_.test_options.pool;
     run_.suite = cluster_suite_name(suite_name_of(options_.test_options));
     run_.run_payload = to_json(run_payload);
@@ -442,7 +444,7 @@ class FleetDriver {
         test.tool == "gtest" ? test.tool_args : std::vector<std::string>();
     // Send dependency lock files, such as package-lock.json, even if git ignores them.
     for (const std::string& lock : project.setup.lock_files) {
-      extra_paths.push_back(project.setup.folder + "/" + lock);
+      extra_paths.push_back(str_format("{}/{}", project.setup.folder, lock));
     }
     // If pytest's root directory (rootdir) contains the project root, send that larger tree.
     const std::string& root =
@@ -484,10 +486,10 @@ class FleetDriver {
         return true;
       }
       if (!std::exchange(has_warned, true)) {
-        display_.print(
-            "Waiting for a worker: the pool " + run_.pool + " of " + client_options_.nodes.front() +
-            " has none.\nTo start one: quorate worker --node " + client_options_.nodes.front() +
-            " --pool " + run_.pool + "\nTo run the tests here: --local\n");
+        display_.print(str_format(
+            "Waiting for a worker: the pool {} of {} has none.\nTo start one: quorate worker "
+            "--node {} --pool {}\nTo run the tests here: --local\n",
+            run_.pool, client_options_.nodes.front(), client_options_.nodes.front(), run_.pool));
       }
       pool_.run_once(std::min(ProcessPool::now() + Duration::seconds(1), deadline_));
       handle_signals();
@@ -678,8 +680,10 @@ class FleetDriver {
     if (const Status listing_error = file_sender_.listing_error();
         !listing_error.ok() && exit_code_ == TestExitCode::kPassed) {
       cancel("the files cannot be sent", TestExitCode::kInfrastructure);
-      text += "Cannot send all files, so the workers might miss tests: " + listing_error.message() +
-              ". To run the tests here: --local\n";
+      text += str_format(
+          "Cannot send all files, so the workers might miss tests: {}. To run the tests here: "
+          "--local\n",
+          listing_error.message());
     }
     if (updates.has_no_capable_worker && !has_ended_ && exit_code_ == TestExitCode::kPassed) {
       cancel("no worker can run the tests", TestExitCode::kInfrastructure);
@@ -714,8 +718,9 @@ class FleetDriver {
         continue;
       }
       const size_t running = tracker_.running().size();
-      display_.print("Stopping " + runner::humanize(running, "test") +
-                     (number == SIGINT ? ". Press Ctrl-C again to exit immediately.\n" : ".\n"));
+      display_.print(
+          str_format("Stopping {}{}", runner::humanize(running, "test"),
+                     number == SIGINT ? ". Press Ctrl-C again to exit immediately.\n" : ".\n"));
       cancel("interrupted", TestExitCode::kInterrupted);
     }
   }
@@ -733,8 +738,9 @@ class FleetDriver {
     options.timeout = kCancelTimeout;
     const Status status = TaskClient(options, system::StopSignal::is_pending).cancel(run_, reason);
     if (!status.ok() && status.code() != Code::kNotFound && !system::StopSignal::is_pending()) {
-      display_.print("The cluster does not respond. It will cancel the run itself within " +
-                     std::to_string(kRunKeepAliveTimeout.millis() / 60'000) + " minutes.\n");
+      display_.print(str_format(
+          "The cluster does not respond. It will cancel the run itself within {} minutes.\n",
+          kRunKeepAliveTimeout.millis() / 60'000));
     }
     return status.ok();
   }
@@ -745,7 +751,7 @@ class FleetDriver {
       handle_signals();
       return;
     }
-    display_.print("quorate: " + status.message() + "\n");
+    display_.print(str_format("quorate: {}\n", status.message()));
     exit_code_ = TestExitCode::kInfrastructure;
     if (run_may_exist_) {
       (void)cancel_in_cluster("the client has failed");
@@ -755,8 +761,9 @@ class FleetDriver {
   void fail_lister(const ProcessEvent& event) {
     constexpr int kPytestUsageExitCode = 4;
     if (!runner::find_single_process_fallback(options_.folder)) {
-      display_.print(event.report.message + event.report.output + "\nquorate: pytest ended with " +
-                     describe(event.process_exit) + " while it collected the tests\n");
+      display_.print(
+          str_format("{}{}\nquorate: pytest ended with {} while it collected the tests\n",
+                     event.report.message, event.report.output, describe(event.process_exit)));
     }
     exit_code_ = event.process_exit.exit_code == kPytestUsageExitCode
                      ? TestExitCode::kUsage
@@ -788,7 +795,7 @@ class FleetDriver {
       report.outcome = runner::Outcome::kFailed;
       report.message = error.substr(0, error.find('\n'));
       report.output = error.substr(report.message.size());
-      tracker_.add_result("fixtures of session " + std::to_string(++number), std::move(report));
+      tracker_.add_result(str_format("fixtures of session {}", ++number), std::move(report));
     }
     for (const std::string& log : session_results.logs) {
       pytest_controller_->add_log(log);
@@ -810,7 +817,8 @@ class FleetDriver {
       for (const std::string& problem : file_sender_.drain_errors()) {
         text += problem + "\n";
       }
-      text += "Collected " + runner::humanize(collector.count(), "file") + " from the workers.\n";
+      text += str_format("Collected {} from the workers.\n",
+                         runner::humanize(collector.count(), "file"));
     }
     display_.show(ProcessPool::now(), {}, std::move(text));
   }

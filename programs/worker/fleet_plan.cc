@@ -5,6 +5,7 @@
 #include <map>
 #include <set>
 
+#include "base/format.h"
 #include "programs/runner/plan/test_scheduler.h"
 #include "programs/worker/payload.h"
 
@@ -237,7 +238,7 @@ class FleetPlanner {
     // The cluster must not retry the whole task. The worker retries only the failed tests, while
     // their fixtures are still set up.
     task.task.retries = 0;
-    task.task.name = task.tests.front() + " and " + std::to_string(ids.size() - 1) + " more";
+    task.task.name = str_format("{} and {} more", task.tests.front(), ids.size() - 1);
     task.task.expected_duration = expected / static_cast<int64_t>(task.task.cpu);
     task.task.payload = to_json(payload);
     task.has_many_results = true;

@@ -14,6 +14,7 @@
 #include <fstream>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/runner/glob.h"
 #include "programs/runner/process_pool.h"
 #include "programs/system/descriptor.h"
@@ -121,7 +122,7 @@ Result<std::vector<system::Descriptor>> create_mount_namespace(
       error = errno;
     }
     for (size_t at = 0; at < mounts.size() && error == 0; ++at) {
-      if (mount_over(mounts[at], scratch + "." + std::to_string(at))) {
+      if (mount_over(mounts[at], str_format("{}.{}", scratch, at))) {
         error = 0;
       } else if (errno == 0) {
         error = EIO;
@@ -138,7 +139,7 @@ Result<std::vector<system::Descriptor>> create_mount_namespace(
   (void)!read(error_pipe->read.get(), &error, sizeof(error));
   std::vector<system::Descriptor> namespaces;
   for (const char* const name : {"user", "mnt"}) {
-    const std::string path = "/proc/" + std::to_string(process->pid()) + "/ns/" + name;
+    const std::string path = str_format("/proc/{}/ns/{}", process->pid(), name);
     system::Descriptor namespace_fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
     struct stat child_stat = {};
     struct stat own_stat = {};
@@ -168,13 +169,13 @@ std::string to_host_path(const std::vector<MountPoint>& mounts, const std::strin
 }
 
 std::vector<std::string> nsenter_command(const std::vector<system::Descriptor>& namespaces) {
-  const std::string fd_folder = "/proc/" + std::to_string(getpid()) + "/fd/";
+  const std::string fd_folder = str_format("/proc/{}/fd/", getpid());
   std::vector<std::string> words = {"nsenter"};
   if (namespaces.size() > 1) {
     words.insert(words.end(), {"--preserve-credentials",
-                               "--user=" + fd_folder + std::to_string(namespaces.front().get())});
+                               str_format("--user={}{}", fd_folder, namespaces.front().get())});
   }
-  words.insert(words.end(), {"--mount=" + fd_folder + std::to_string(namespaces.back().get()), "--",
+  words.insert(words.end(), {str_format("--mount={}{}", fd_folder, namespaces.back().get()), "--",
                              "sh", "-c", "cd \"$0\" && exec \"$@\""});
   return words;
 }
@@ -227,7 +228,7 @@ UploadedInputs::UploadedInputs(std::string folder, uint64_t bytes_max)
 }
 
 std::string UploadedInputs::cache_path_of(std::string_view digest) const {
-  return cache_folder_ + "/" + std::string(digest);
+  return str_format("{}/{}", cache_folder_, digest);
 }
 
 UploadedInputs::LookupResult UploadedInputs::find(const std::string& run, const std::string& key) {
@@ -334,8 +335,8 @@ Result<FileManifest> UploadedInputs::find_artifacts(const std::string& run,
   FileManifest artifacts = {{folder}, {}};
   for (const std::string& glob : globs) {
     for (const std::string& name : runner::expand_glob(host_folder, glob)) {
-      ManifestFile file = make_manifest_file(host_folder + "/" + name);
-      file.path = folder + "/" + name;
+      ManifestFile file = make_manifest_file(str_format("{}/{}", host_folder, name));
+      file.path = str_format("{}/{}", folder, name);
       if (!file.digest.empty() &&
           std::exchange(uploaded_digests[file.path], file.digest) != file.digest) {
         artifacts.files.push_back(std::move(file));
@@ -435,7 +436,7 @@ Status UploadedInputs::store_chunk(const std::string& run_number, const FileChun
   if (missing == missing_sizes.end()) {
     return Status::success();  // this file is already complete, or was never requested
   }
-  const std::string temp_path = cache_path_of(chunk.digest) + "." + run_number;
+  const std::string temp_path = str_format("{}.{}", cache_path_of(chunk.digest), run_number);
   std::error_code error;
   if (!write_at(temp_path, chunk.offset, chunk.bytes)) {
     const std::string reason = std::strerror(errno);
@@ -487,7 +488,7 @@ void UploadedInputs::finish_upload(const std::string& run_number, const FileMani
   const Status copied = copy_files(run_number, manifest);
   std::vector<MountPoint> mounts;
   for (size_t at = 0; at < manifest.roots.size(); ++at) {
-    mounts.push_back({manifest.roots[at], run_folder(run_number) + "/" + std::to_string(at)});
+    mounts.push_back({manifest.roots[at], str_format("{}/{}", run_folder(run_number), at)});
   }
   Result<std::vector<system::Descriptor>> namespaces =
       copied.ok() ? create_mount_namespace(mounts, run_folder(run_number) + "/view")
@@ -530,7 +531,7 @@ Status UploadedInputs::copy_files(const std::string& run_number,
                                   const FileManifest& manifest) const {
   std::error_code error;
   for (size_t at = 0; at < manifest.roots.size() && !error; ++at) {
-    fs::create_directories(run_folder(run_number) + "/" + std::to_string(at), error);
+    fs::create_directories(str_format("{}/{}", run_folder(run_number), at), error);
   }
   // Symbolic links are created last. Otherwise a file could be written through a link that points
   // outside this directory tree.
@@ -539,9 +540,9 @@ Status UploadedInputs::copy_files(const std::string& run_number,
     const auto root = std::find_if(
         manifest.roots.begin(), manifest.roots.end(),
         [&file](const std::string& candidate) { return file->path.starts_with(candidate + "/"); });
-    const std::string target = run_folder(run_number) + "/" +
-                               std::to_string(root - manifest.roots.begin()) +
-                               file->path.substr(root->size());
+    const std::string target =
+        str_format("{}/{}{}", run_folder(run_number), root - manifest.roots.begin(),
+                   file->path.substr(root->size()));
     fs::create_directories(fs::path(target).parent_path(), error);
     if (!file->link_target.empty()) {
       links.emplace_back(file->link_target, target);

@@ -18,6 +18,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/format.h"
 #include "base/status.h"
 #include "base/time.h"
 #include "programs/system/descriptor.h"
@@ -117,7 +118,7 @@ class UploadedInputs {
   [[nodiscard]] std::string cache_path_of(std::string_view digest) const;
   [[nodiscard]] bool has_contents(const std::string& digest);
   [[nodiscard]] std::string run_folder(const std::string& run) const {
-    return runs_folder_ + "/" + run;
+    return str_format("{}/{}", runs_folder_, run);
   }
   [[nodiscard]] bool record_upload_activity(const std::string& run);
   [[nodiscard]] Status store_chunk(const std::string& run, const FileChunk& chunk);

@@ -13,6 +13,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/runner/process_pool.h"
 #include "programs/system/descriptor.h"
 #include "programs/system/files.h"
@@ -32,9 +33,7 @@ constexpr std::string_view kBeganPrefix = "began ";
 constexpr std::string_view kResultPrefix = "result ";
 constexpr std::string_view kDonePrefix = "done ";
 
-std::string journal_header() {
-  return std::string(kFormatPrefix) + std::to_string(kJournalFormat) + "\n";
-}
+std::string journal_header() { return str_format("{}{}\n", kFormatPrefix, kJournalFormat); }
 
 Result<TaskResult> parse_result(const std::string& text) {
   const auto result =
@@ -356,9 +355,10 @@ bool ClusterLink::check_name_conflict() {
   if (replacement_count_ < kReplacementsMax) {
     return false;
   }
-  failure_ =
-      Status(Code::kAlreadyExists, "another worker of the pool " + offer_.pool + " is called " +
-                                       offer_.name + "; choose another name with --name");
+  failure_ = Status(
+      Code::kAlreadyExists,
+      str_format("another worker of the pool {} is called {}; choose another name with --name",
+                 offer_.pool, offer_.name));
   wake_main_thread();
   return true;
 }
@@ -606,7 +606,8 @@ void ClusterLink::send(TaskClient& client, const std::vector<TaskResult>& result
     return;
   }
   if (!status.ok()) {
-    log_("the cluster rejected the result of " + results.front().attempt + ": " + status.message());
+    log_(str_format("the cluster rejected the result of {}: {}", results.front().attempt,
+                    status.message()));
   }
   mark_acknowledged(attempts_of(results));
 }

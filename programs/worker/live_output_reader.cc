@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/worker/psk_stream.h"
 
@@ -108,7 +109,7 @@ LiveOutputReader::ReadStatus LiveOutputReader::read(const std::string& address,
     }
     return ReadStatus::kUnreachable;
   }
-  if (!worker->send("output " + attempt + " " + std::to_string(position_))) {
+  if (!worker->send(str_format("output {} {}", attempt, position_))) {
     return ReadStatus::kTimedOut;
   }
   const Result<std::string> response = worker->receive();

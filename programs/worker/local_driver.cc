@@ -7,6 +7,7 @@
 #include <csignal>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/runner/plan/run_verdict.h"
 #include "programs/runner/plan/words.h"
 #include "programs/runner/process_pool.h"
@@ -128,8 +129,7 @@ class LocalDriver {
     // that has failed may still pass on a retry.
     pool_options.pytest.failures_max = run_.has_retries() ? 0 : run_.failures_max();
     pool_options.pytest.folder = options_.folder;
-    pool_options.pytest.run_id =
-        std::to_string(getpid()) + "-" + std::to_string(started_at_.nanos());
+    pool_options.pytest.run_id = str_format("{}-{}", getpid(), started_at_.nanos());
     return pool_options;
   }
 
@@ -181,9 +181,9 @@ class LocalDriver {
   void handle_pytest_exit(const ProcessEvent& event) {
     if (!has_found_test_files_ && exit_code_ == TestExitCode::kPassed) {
       if (!runner::find_single_process_fallback(options_.folder)) {
-        display_.print(event.report.message + event.report.output +
-                       "\nquorate: pytest ended with " + describe(event.process_exit) +
-                       " while it collected the tests\n");
+        display_.print(
+            str_format("{}{}\nquorate: pytest ended with {} while it collected the tests\n",
+                       event.report.message, event.report.output, describe(event.process_exit)));
       }
       exit_code_ = event.process_exit.exit_code == kPytestUsageExitCode
                        ? TestExitCode::kUsage
@@ -207,8 +207,8 @@ class LocalDriver {
         continue;
       }
       const std::string tests = runner::humanize(run_.running().size(), "test");
-      display_.print("Stopping " + tests +
-                     (number == SIGINT ? ". Press Ctrl-C again to kill them.\n" : ".\n"));
+      display_.print(str_format("Stopping {}{}", tests,
+                                number == SIGINT ? ". Press Ctrl-C again to kill them.\n" : ".\n"));
       stop(number, TestExitCode::kInterrupted);
     }
   }

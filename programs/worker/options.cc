@@ -7,6 +7,7 @@
 #include <iterator>
 #include <optional>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/cli/command_context.h"
 #include "programs/runner/glob.h"
@@ -59,13 +60,13 @@ constexpr std::pair<std::string_view, std::string_view> kAliases[] = {
     {"-h", "--help"}};
 
 Status usage_error(std::string_view flag, std::string_view expected) {
-  return Status(Code::kInvalidArgument, std::string(flag) + " must be " + std::string(expected));
+  return Status(Code::kInvalidArgument, str_format("{} must be {}", flag, expected));
 }
 
 Status read_count(std::string_view flag, const std::string& text, uint32_t max, uint32_t& count) {
   uint32_t number = 0;
   if (!parse_whole_number(text, number) || number > max) {
-    return usage_error(flag, "a number up to " + std::to_string(max));
+    return usage_error(flag, str_format("a number up to {}", max));
   }
   count = number;
   return Status::success();
@@ -267,7 +268,7 @@ std::string cluster_suite_name(const std::string& suite) {
   // A suite should have the same name wherever the project is checked out, so make the build path
   // relative. "ctest /home/me/web/build" and "ctest /src/web/build" both become "web: ctest build".
   const size_t space = suite.find(' ');
-  std::string name = current_dir.filename().string() + ": " + suite.substr(0, space);
+  std::string name = str_format("{}: {}", current_dir.filename().string(), suite.substr(0, space));
   if (space != std::string::npos) {
     name += " " + fs::path(suite.substr(space + 1)).lexically_relative(current_dir).string();
   }

@@ -15,6 +15,7 @@
 #include <cstring>
 #include <utility>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "base/text.h"
 #include "programs/runner/plan/tracker.h"
@@ -164,7 +165,8 @@ std::string PytestSessions::end(const std::string& run) {
   }
   const std::string timeout_message =
       session->second.is_end_requested ? "pytest did not end in time\n" : "";
-  return std::exchange(session->second.logs, {}) + "\n" + timeout_message + session->second.errors;
+  return str_format("{}\n{}{}", std::exchange(session->second.logs, {}), timeout_message,
+                    session->second.errors);
 }
 
 namespace {
@@ -257,8 +259,9 @@ Result<std::unique_ptr<OutputServer>> OutputServer::start(const std::string& add
           new OutputServer(std::move(listener), bound.text(), outputs, inputs, sessions));
     }
   }
-  return Status(Code::kUnavailable, "cannot listen at " + address +
-                                        (found ? ": " + std::string(std::strerror(errno)) : ""));
+  return Status(Code::kUnavailable,
+                str_format("cannot listen at {}{}", address,
+                           found ? ": " + std::string(std::strerror(errno)) : ""));
 }
 
 OutputServer::OutputServer(system::Descriptor listener, std::string address, OutputStore& outputs,

@@ -9,6 +9,7 @@
 #include <filesystem>
 #include <vector>
 
+#include "base/format.h"
 #include "programs/system/descriptor.h"
 
 namespace quorate::worker {
@@ -44,7 +45,7 @@ OutputStore::OutputStore(std::string folder, uint64_t bytes_max)
 }
 
 std::string OutputStore::path_of(const std::string& batch, const std::string& key) const {
-  return folder_ + "/" + batch + "." + key;
+  return str_format("{}/{}.{}", folder_, batch, key);
 }
 
 void OutputStore::open(const std::string& batch, const std::string& key, bool has_frames) {

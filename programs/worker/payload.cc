@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <span>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "clients/http/json_bytes.h"
 #include "programs/runner/fields.h"
@@ -263,7 +264,7 @@ constexpr JsonObjectSchema kRunPayloadSchema = {kRunPayloadFields};
 const FieldTypeRule* find_field_rule(const JsonObjectSchema& schema, const std::string& name) {
   const auto rule = std::ranges::find_if(schema.rules, [&name](const FieldTypeRule& each) {
     return name.find(' ') == name.npos &&
-           (" " + std::string(each.names) + " ").find(" " + name + " ") != name.npos;
+           (str_format(" {} ", each.names)).find(str_format(" {} ", name)) != name.npos;
   });
   if (rule != schema.rules.end()) {
     return &*rule;
@@ -288,11 +289,11 @@ Status check_schema(const json::value& value, const JsonObjectSchema& schema) {
     const std::string name(field.key());
     const FieldTypeRule* const rule = find_field_rule(schema, name);
     if (rule == nullptr) {
-      return Status(Code::kInvalidArgument, "has the unknown field \"" + name + "\"");
+      return Status(Code::kInvalidArgument, str_format("has the unknown field \"{}\"", name));
     }
     if (!rule->matches(field.value())) {
       return Status(Code::kInvalidArgument,
-                    "is wrong: \"" + name + "\" must be " + std::string(rule->expected));
+                    str_format("is wrong: \"{}\" must be {}", name, rule->expected));
     }
     if (rule->nested_schema != nullptr) {
       RETURN_IF_ERROR(check_schema(field.value(), *rule->nested_schema));
@@ -309,15 +310,16 @@ Status check_schema(const json::value& value, const JsonObjectSchema& schema) {
 Result<json::object> parse_object(std::string_view text, const std::string& object_name,
                                   const JsonObjectSchema& schema) {
   const auto make_error = [&object_name](const std::string& reason) {
-    return Status(Code::kInvalidArgument, object_name + " " + reason);
+    return Status(Code::kInvalidArgument, str_format("{} {}", object_name, reason));
   };
   Result<json::object> object = client::parse_user_object(text);
   if (!object.ok()) {
     return make_error(object.status().message());
   }
   if (const uint32_t format = count_of(*object, "format", 1); format > kPayloadFormat) {
-    return make_error("has format " + std::to_string(format) + ", and this worker reads format " +
-                      std::to_string(kPayloadFormat) + ": upgrade the worker");
+    return make_error(
+        str_format("has format {}, and this worker reads format {}: upgrade the worker", format,
+                   kPayloadFormat));
   }
   json::value value = std::move(*object);
   if (const Status status = check_schema(value, schema); !status.ok()) {
@@ -337,7 +339,7 @@ std::vector<std::string> environment_lines(const json::object& object) {
   for (const auto& [name, text] :
        value != nullptr && value->is_object() ? value->get_object() : json::object()) {
     if (text.is_string()) {
-      lines.push_back(std::string(name) + "=" + std::string(text.get_string()));
+      lines.push_back(str_format("{}={}", name, text.get_string()));
     }
   }
   return lines;
@@ -394,7 +396,8 @@ std::vector<uint32_t> read_indexes(const json::object& object, std::string_view 
 
 Status check_test(const TestSpec& test, size_t group_size) {
   const auto make_error = [&test](const std::string& reason) {
-    return Status(Code::kInvalidArgument, "the test \"" + test.name + "\" of the task " + reason);
+    return Status(Code::kInvalidArgument,
+                  str_format("the test \"{}\" of the task {}", test.name, reason));
   };
   for (const auto* const dependencies :
        {&test.run_after, &test.prerequisites, &test.cleaned_up_setups}) {
@@ -572,7 +575,7 @@ bool is_machine_specific(std::string_view name) {
 }
 
 bool is_in_name_list(std::string_view name, std::string_view names) {
-  return ("," + std::string(names) + ",").contains("," + std::string(name) + ",");
+  return (str_format(",{},", names)).contains(str_format(",{},", name));
 }
 
 }  // namespace
@@ -584,7 +587,7 @@ std::vector<std::string> environment_to_send(std::string_view selection) {
                                ? !is_machine_specific(name)
                                : selection != "none" && is_in_name_list(name, selection);
     if (is_wanted && is_utf8(name) && is_utf8(value)) {
-      lines.push_back(name + "=" + value);
+      lines.push_back(str_format("{}={}", name, value));
     }
   }
   return lines;
@@ -674,9 +677,10 @@ void drop_long_texts(std::vector<runner::TestResultRecord>& records) {
 
 // Returns a single record that summarizes `records`.
 runner::TestResultRecord summary_of(std::span<const runner::TestResultRecord> records) {
-  runner::TestResultRecord summary = {records.front().name.substr(0, kShortTextBytes) + " and " +
-                                          std::to_string(records.size() - 1) + " more tests",
-                                      std::vector<runner::Attempt>(1), true};
+  runner::TestResultRecord summary = {
+      str_format("{} and {} more tests", records.front().name.substr(0, kShortTextBytes),
+                 records.size() - 1),
+      std::vector<runner::Attempt>(1), true};
   if (std::any_of(records.begin(), records.end(), is_failed_or_unfinished)) {
     summary.attempts[0].report.outcome = runner::Outcome::kFailed;
   }

@@ -11,6 +11,7 @@
 #include <set>
 #include <sstream>
 
+#include "base/format.h"
 #include "clients/http/http_client.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/discovered_tests.h"
@@ -48,7 +49,7 @@ Status add_tree(const fs::path& folder, bool is_build_tree, std::set<std::string
   }
   if (error && error != std::errc::no_such_file_or_directory) {
     return Status(Code::kUnavailable,
-                  "cannot list the files of " + folder.string() + ": " + error.message());
+                  str_format("cannot list the files of {}: {}", folder.string(), error.message()));
   }
   return Status();
 }
@@ -90,7 +91,7 @@ std::string cut_after_component(const std::vector<std::string>& names, const std
                                 const std::string& path) {
   size_t end = std::string::npos;
   for (const std::string& name : names) {
-    const size_t at = (path + "/").find("/" + name + "/", root_dir.size());
+    const size_t at = (path + "/").find(str_format("/{}/", name), root_dir.size());
     if (at != std::string::npos) {
       end = std::min(end, at + 1 + name.size());
     }
@@ -147,8 +148,8 @@ Result<std::vector<std::string>> list_local_files(const fs::path& root_dir,
       }
     }
     if (error && error != std::errc::no_such_file_or_directory) {
-      return Status(Code::kUnavailable,
-                    "cannot list the files of " + root_dir.string() + ": " + error.message());
+      return Status(Code::kUnavailable, str_format("cannot list the files of {}: {}",
+                                                   root_dir.string(), error.message()));
     }
   }
   return files;
@@ -171,7 +172,7 @@ Status undecided_files_error(const std::vector<std::string>& files) {
       }
       names += folder_files.front() +
                (folder_files.size() > 1
-                    ? " and " + std::to_string(folder_files.size() - 1) + " more in " + folder
+                    ? str_format(" and {} more in {}", folder_files.size() - 1, folder)
                     : "");
     }
   }
@@ -225,7 +226,8 @@ Status add_test_files(const fs::path& root_dir, const ProjectListOptions& option
   for (const std::string& file : options.test_files) {
     const std::string path = fs::weakly_canonical(file, error).string();
     if (!path.starts_with(root_dir.string() + "/")) {
-      return Status(Code::kInvalidArgument, "the test file " + file + " is outside of the project");
+      return Status(Code::kInvalidArgument,
+                    str_format("the test file {} is outside of the project", file));
     }
     paths.insert(path);
   }
@@ -257,8 +259,9 @@ Status check_links(const std::set<std::string>& paths, const std::string& root_d
         !options.build_tree.empty() && (path.starts_with(options.build_tree + "/") ||
                                         target.starts_with(options.build_tree + "/"));
     if (!is_generated && !is_program && !is_built && !fs::is_empty(target, error)) {
-      return Status(Code::kInvalidArgument,
-                    "the link " + path + " leads to " + target + ", which is not sent to workers");
+      return Status(
+          Code::kInvalidArgument,
+          str_format("the link {} leads to {}, which is not sent to workers", path, target));
     }
   }
   return {};
@@ -410,7 +413,8 @@ std::vector<fs::path> folders_up_to_repo_root() {
 }
 
 Status project_error(const fs::path& folder, const std::string& message) {
-  return Status(Code::kInvalidArgument, (folder / kProjectFile).string() + ": " + message);
+  return Status(Code::kInvalidArgument,
+                str_format("{}: {}", (folder / kProjectFile).string(), message));
 }
 
 Result<boost::json::object> read_project_file(const fs::path& folder) {
@@ -457,7 +461,7 @@ Result<std::optional<SetupCommand>> find_setup(const fs::path& folder, const std
     }
     for (const std::string& lock_file : setup.lock_files) {
       if (!has_file(folder, lock_file)) {
-        return project_error(folder, "the lock file " + lock_file + " does not exist");
+        return project_error(folder, str_format("the lock file {} does not exist", lock_file));
       }
     }
     if (fields->contains("setup")) {
@@ -465,7 +469,8 @@ Result<std::optional<SetupCommand>> find_setup(const fs::path& folder, const std
     }
   }
   for (const PackageManagerSpec& each : kPackageManagers) {
-    const bool matches_tool = (" " + std::string(each.test_tools) + " ").contains(" " + tool + " ");
+    const bool matches_tool =
+        (str_format(" {} ", each.test_tools)).contains(str_format(" {} ", tool));
     if (matches_tool && has_file(folder, each.lock_file) && has_file(folder, each.manifest) &&
         has_file(folder, each.install_folder)) {
       return std::optional(SetupCommand{
@@ -554,9 +559,10 @@ Result<std::vector<std::string>> detect_test_command() {
       continue;
     }
     if (!words->empty() && words->front() != tool) {
-      return Status(Code::kInvalidArgument, "this folder may have tests for " + words->front() +
-                                                " and for " + tool +
-                                                "; name the tool, as in 'quorate test TOOL'");
+      return Status(Code::kInvalidArgument,
+                    str_format("this folder may have tests for {} and for {}; name the tool, as in "
+                               "'quorate test TOOL'",
+                               words->front(), tool));
     }
     *words = {tool};
   }

@@ -12,6 +12,7 @@
 #include <cstring>
 #include <utility>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "programs/system/descriptor.h"
 
@@ -63,7 +64,7 @@ std::shared_ptr<SSL_CTX> make_context(const SSL_METHOD* method) {
 }
 
 Status unreachable_error(const std::string& address, const std::string& reason) {
-  return Status(Code::kUnavailable, "cannot connect to " + address + ": " + reason);
+  return Status(Code::kUnavailable, str_format("cannot connect to {}: {}", address, reason));
 }
 
 void set_socket_timeout(int socket, Duration timeout) {

@@ -9,6 +9,7 @@
 #include <set>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/runner/plan/result.h"
 #include "programs/runner/plan/run_verdict.h"
 #include "programs/system/stop_signal.h"
@@ -89,7 +90,7 @@ void PytestController::write_results(const runner::TestLedger& ledger) {
   for (const auto& [name, text] : files) {
     std::ofstream file(options_.pytest.folder + name, std::ios::binary);
     if (!stop_code_ && !(file << text << std::flush)) {
-      display_.print("quorate: cannot write to " + options_.pytest.folder + "\n");
+      display_.print(str_format("quorate: cannot write to {}\n", options_.pytest.folder));
       stop_code_ = TestExitCode::kInfrastructure;
     }
   }

@@ -5,6 +5,8 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace quorate::worker {
 namespace {
 
@@ -43,8 +45,8 @@ std::optional<std::string> compress(std::string_view text) {
 std::string truncate_middle(std::string_view text, size_t size) {
   const size_t head = size / 4;
   const size_t tail = size - head;
-  return std::string(text.substr(0, head)) + "\n[... " + std::to_string(text.size() - size) +
-         " bytes left out ...]\n" + std::string(text.substr(text.size() - tail));
+  return str_format("{}\n[... {} bytes left out ...]\n{}", text.substr(0, head), text.size() - size,
+                    text.substr(text.size() - tail));
 }
 
 }  // namespace

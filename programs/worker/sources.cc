@@ -8,6 +8,7 @@
 #include <map>
 #include <set>
 
+#include "base/format.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/ctest.h"
 #include "programs/runner/plan/run_verdict.h"
@@ -105,7 +106,8 @@ Result<DiscoveredTests> load_test_list(const TestOptions& options) {
   }
   const Result<DiscoveredTests> found = runner::parse_test_list(*text, options.time_limit);
   if (!found.ok()) {
-    return found.status().with_message(options.tool_args[0] + ", " + found.status().message());
+    return found.status().with_message(
+        str_format("{}, {}", options.tool_args[0], found.status().message()));
   }
   return found;
 }
@@ -113,8 +115,10 @@ Result<DiscoveredTests> load_test_list(const TestOptions& options) {
 Result<DiscoveredTests> find_suites(const runner::ToolAdapter& adapter, const TestOptions& options,
                                     uint32_t shard_count) {
   if (options.time_limit != Duration()) {
-    return Status(Code::kInvalidArgument, "--timeout does not work with " + options.tool +
-                                              ": use that tool's timeout, or --deadline");
+    return Status(
+        Code::kInvalidArgument,
+        str_format("--timeout does not work with {}: use that tool's timeout, or --deadline",
+                   options.tool));
   }
   constexpr std::string_view kVitestPools[] = {"forks", "threads", "vmForks", "vmThreads"};
   if (options.tool == "vitest" && runner::is_one_of(options.pool, kVitestPools)) {
@@ -327,7 +331,7 @@ Result<DiscoveredTests> plan_single_process_pytest(const TestOptions& options,
   }
   std::vector<std::string> words = pytest_program(options);
   if (options.failures_max > 0 && options.retries == 0) {
-    words.push_back("--maxfail=" + std::to_string(options.failures_max));
+    words.push_back(str_format("--maxfail={}", options.failures_max));
   }
   std::error_code error;
   runner::TestSpec suite =

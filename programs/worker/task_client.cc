@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "base/text.h"
 #include "programs/worker/payload.h"
@@ -367,7 +368,7 @@ Result<client::DecodedResponse<verbs::TaskView>> TaskClient::get_task(const NewR
       .run = run.name, .pool = run.pool, .details = true, .after = task - 1, .limit = 1});
   RETURN_IF_ERROR(page);
   if (page->tasks.empty()) {
-    return Status(Code::kNotFound, "the run has no task " + std::to_string(task));
+    return Status(Code::kNotFound, str_format("the run has no task {}", task));
   }
   return client::DecodedResponse<verbs::TaskView>{page->tasks.front(), page->body};
 }
@@ -430,7 +431,7 @@ Status TaskClient::history(const std::string& pool, const std::string& suite, bo
 namespace {
 
 Status amount_error(std::string_view flag, std::string_view expected) {
-  return Status(Code::kInvalidArgument, std::string(flag) + " must be " + std::string(expected));
+  return Status(Code::kInvalidArgument, str_format("{} must be {}", flag, expected));
 }
 
 }  // namespace

@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "base/format.h"
 #include "programs/worker/commands.h"
 
 #include <unistd.h>
@@ -219,9 +220,8 @@ int exit_code_of(const Result<TestExitCode>& result) {
 
 int fail_without_tests(const TestOptions& options) {
   return fail(TestExitCode::kUsage, options.shard_count > 1 && !options.only_tests
-                                        ? "shard " + std::to_string(options.shard_index + 1) + "/" +
-                                              std::to_string(options.shard_count) +
-                                              " has no test; use fewer shards"
+                                        ? str_format("shard {}/{} has no test; use fewer shards",
+                                                     options.shard_index + 1, options.shard_count)
                                         : options.tool + " found no tests");
 }
 
@@ -663,8 +663,8 @@ int run_named_tool(HistoryStore& store, const std::string& tool, const Words& wo
     // "list" is the name that "commands" had in 0.3.0.
     const std::string_view suggestion = tool == "list" ? "commands" : closest_match(tool, names);
     return fail(TestExitCode::kUsage,
-                "no such command: test " + tool +
-                    (suggestion.empty() ? "" : "; did you mean " + std::string(suggestion) + "?"));
+                str_format("no such command: test {}{}", tool,
+                           suggestion.empty() ? "" : str_format("; did you mean {}?", suggestion)));
   }
   const Result<TestOptions> options = parse_test_options(tool, words);
   if (!options.ok()) {

@@ -17,6 +17,7 @@
 #include <string>
 #include <utility>
 
+#include "base/format.h"
 #include "base/status.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/child.h"
@@ -329,7 +330,7 @@ class Worker {
     std::optional<runner::AttemptReport> report = setup->second.report;
     if (report && is_failure(report->outcome)) {
       report->message =
-          "the set-up '" + run_payload.setup.command + "' has failed: " + report->message;
+          str_format("the set-up '{}' has failed: {}", run_payload.setup.command, report->message);
       return report;
     }
     if (report) {
@@ -448,7 +449,7 @@ class Worker {
     } else {
       process.slot = find_free_slot();
     }
-    process.command.environment.push_back("QUORATE_SLOT=" + std::to_string(process.slot));
+    process.command.environment.push_back(str_format("QUORATE_SLOT={}", process.slot));
     if (is_pytest && !pool_.has_process(process.slot)) {
       sessions_.begin(job.run_number(), job.run_payload().secret_key, wake_fd_.get());
       runner::PytestOptions pytest;
@@ -525,8 +526,8 @@ class Worker {
         event.type == ProcessEvent::Type::kResult ? event.report
                                                   : runner::session_failure_report(event);
     if (failure) {
-      sessions_.add_error(
-          run, failure->message + " (on " + options_.offer.name + ")\n" + failure->output);
+      sessions_.add_error(run, str_format("{} (on {})\n{}", failure->message, options_.offer.name,
+                                          failure->output));
     }
   }
 
@@ -620,7 +621,8 @@ class Worker {
         locks_valid_until_ + ClusterLink::lock_grace_period(options_.offer.lease);
     for (auto& [batch, active] : batches_) {
       for (const std::string& attempt : std::exchange(active.attempts_with_locks, {})) {
-        options_.log("ending " + attempt + ": it holds locks, and the lease is about to expire");
+        options_.log(
+            str_format("ending {}: it holds locks, and the lease is about to expire", attempt));
         cancel_attempt(attempt);
         active.kill_at = std::min(active.kill_at, kill_at);
       }
@@ -653,8 +655,8 @@ class Worker {
       if (batches_.empty()) {
         options_.log("stopping");
       } else {
-        options_.log("finishing " + std::to_string(batches_.size()) +
-                     " running tasks; send the signal again to kill them");
+        options_.log(str_format("finishing {} running tasks; send the signal again to kill them",
+                                batches_.size()));
       }
       link_.drain();
     }
@@ -680,7 +682,7 @@ class Worker {
 };
 
 Status write_plugin(const std::string& folder) {
-  const std::string path = folder + "/" + std::string(runner::kPytestPluginName) + ".py";
+  const std::string path = str_format("{}/{}.py", folder, runner::kPytestPluginName);
   std::ofstream plugin(path);
   plugin << runner::kPytestPlugin;
   plugin.close();

@@ -10,6 +10,7 @@
 #include <filesystem>
 #include <mutex>
 
+#include "base/format.h"
 #include "clients/http/http_client.h"
 #include "programs/runner/ctest.h"
 #include "programs/runner/processors.h"
@@ -58,10 +59,10 @@ Result<system::Descriptor> lock_folder(const fs::path& folder) {
   system::Descriptor file(::open(path.c_str(), O_CREAT | O_RDWR | O_CLOEXEC, 0600));
   if (!file.is_open()) {
     return Status(Code::kUnavailable,
-                  "cannot write " + path.string() + ": " + std::strerror(errno));
+                  str_format("cannot write {}: {}", path.string(), std::strerror(errno)));
   }
   if (flock(file.get(), LOCK_EX | LOCK_NB) != 0) {
-    return Status(Code::kAlreadyExists, "a worker uses " + folder.string() + " already");
+    return Status(Code::kAlreadyExists, str_format("a worker uses {} already", folder.string()));
   }
   return file;
 }
@@ -75,7 +76,7 @@ Result<system::Descriptor> choose_name_and_lock_folder(const cli::Arguments& arg
   const std::optional<std::string> name_flag = arguments.value("--name");
   const std::string base_name = name_flag.value_or(runner::host_name());
   for (int number = 1;; ++number) {
-    options.offer.name = base_name + (number == 1 ? "" : "-" + std::to_string(number));
+    options.offer.name = base_name + (number == 1 ? "" : str_format("-{}", number));
     options.folder = fs::absolute(workers_dir / options.offer.name).string();
     Result<system::Descriptor> lock = lock_folder(options.folder);
     if (lock.ok() || name_flag || lock.status().code() != Code::kAlreadyExists) {
@@ -118,7 +119,7 @@ Status read_slots(const cli::Arguments& arguments, WorkerOptions& options) {
     RETURN_IF_ERROR(text);
     const Status status = runner::read_resources(*text, options.resources);
     if (!status.ok()) {
-      return status.with_message(*path + ": " + status.message());
+      return status.with_message(str_format("{}: {}", *path, status.message()));
     }
   }
   for (const auto& [type, total] : options.resources.totals()) {
@@ -172,11 +173,11 @@ cli::ExitCode run_worker_command(cli::CommandContext& context) {
   std::mutex mutex;
   options->log = [&](const std::string& line) {
     const std::lock_guard guard(mutex);
-    context.io().error("quorate worker " + options->offer.name + ": " + line + "\n");
+    context.io().error(str_format("quorate worker {}: {}\n", options->offer.name, line));
   };
-  options->log("pool " + options->offer.pool + ", " + std::to_string(options->offer.cpu) +
-               (options->offer.cpu == 1 ? " CPU" : " CPUs") + ", cluster at " +
-               options->client.nodes.front());
+  options->log(str_format("pool {}, {}{}, cluster at {}", options->offer.pool, options->offer.cpu,
+                          options->offer.cpu == 1 ? " CPU" : " CPUs",
+                          options->client.nodes.front()));
   const Status status = run_worker(*options);
   if (!status.ok()) {
     return context.fail(status);

@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/assert.h"
+#include "base/format.h"
 
 namespace quorate {
 namespace {
@@ -207,9 +208,9 @@ std::string Metrics::format_value(uint64_t value, MetricUnit unit) {
 void Metrics::write(std::string& out) const {
   static constexpr std::string_view kKinds[] = {"counter", "gauge", "histogram"};
   for (const auto& [name, family] : families_) {
-    out += "# HELP " + name + " ";
+    out += str_format("# HELP {} ", name);
     escape(family.help, false, out);
-    out += "\n# TYPE " + name + " ";
+    out += str_format("\n# TYPE {} ", name);
     out += kKinds[static_cast<size_t>(family.kind)];
     out += '\n';
     for (const auto& [labels, series_index] : family.series) {

@@ -8,6 +8,7 @@
 #include <cstdio>
 #include <random>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/text.h"
 #include "compat/route.h"
@@ -226,7 +227,7 @@ Status read_requirements(const JsonBody& body, std::string_view field, Resources
     return Status::success();
   }
   if (!requirements->is_object()) {
-    return http::invalid_argument_error("'" + std::string(field) + "' must be an object");
+    return http::invalid_argument_error(str_format("'{}' must be an object", field));
   }
   for (const auto& [key, value] : requirements->get_object()) {
     const std::string_view name = key;
@@ -237,8 +238,9 @@ Status read_requirements(const JsonBody& body, std::string_view field, Resources
       resources.add(name.substr(4), *number_of(&value), true);
     } else {
       return http::invalid_argument_error(
-          "cannot match the requirement '" + std::string(name) +
-          "': use 'hardware', 'capabilities', or a number up to a million such as 'min_memory_gb'");
+          str_format("cannot match the requirement '{}': use 'hardware', 'capabilities', or a "
+                     "number up to a million such as 'min_memory_gb'",
+                     name));
     }
   }
   return Status::success();

@@ -2,6 +2,7 @@
 // The part of a Connection that authenticates and authorizes the sender of a request.
 #include <utility>
 
+#include "base/format.h"
 #include "http/arguments.h"
 #include "http/connection.h"
 #include "http/credentials.h"
@@ -261,9 +262,10 @@ void Connection::handle_without_auth(const std::shared_ptr<SocketExchange>& exch
   if (hosts.has_value() && !hosts->allows(host)) {
     exchange->send(error_response(Status(
         Code::kPermissionDenied,
-        "access control is off, and this node does not accept the host name '" + std::string(host) +
-            "' (protection against DNS rebinding); use its IP address, or add the name to "
-            "http.hosts")));
+        str_format(
+            "access control is off, and this node does not accept the host name '{}' (protection "
+            "against DNS rebinding); use its IP address, or add the name to http.hosts",
+            host))));
     return;
   }
   if (shared_->must_queue(*exchange)) {

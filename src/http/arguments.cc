@@ -8,6 +8,7 @@
 #include <charconv>
 #include <cmath>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/parse.h"
 #include "base/text.h"
@@ -21,8 +22,7 @@ namespace {
 namespace json = boost::json;
 
 Status invalid_field_error(std::string_view name, std::string_view expected) {
-  return Status(Code::kInvalidArgument,
-                "'" + std::string(name) + "' must be " + std::string(expected));
+  return Status(Code::kInvalidArgument, str_format("'{}' must be {}", name, expected));
 }
 
 constexpr Duration kTimeoutDefault = Duration::seconds(10);
@@ -155,8 +155,8 @@ Status check_query(const Request& request, std::span<const ParameterDoc> known_p
         names.append(names.empty() ? "" : ", ").append(parameter.name);
       }
     }
-    return invalid_argument_error("unknown query parameter '" + name +
-                                  "'; known here: " + (names.empty() ? "none" : names));
+    return invalid_argument_error(str_format("unknown query parameter '{}'; known here: {}", name,
+                                             names.empty() ? "none" : names));
   }
   return Status::success();
 }
@@ -167,7 +167,7 @@ Result<json::object> parse_object(std::string_view body) {
   }
   if (body.size() > kJsonValuesMax && has_too_many_values(body)) {
     return Status(Code::kTooLarge,
-                  "the body has more than " + std::to_string(kJsonValuesMax) + " names and values");
+                  str_format("the body has more than {} names and values", kJsonValuesMax));
   }
   json::parse_options options;
   options.max_depth = limits::kJsonDepthMax;
@@ -193,8 +193,8 @@ Status check_fields(const json::object& object,
   for (const auto& field : object) {
     const std::string_view name(field.key().data(), field.key().size());
     if (std::find(known_fields.begin(), known_fields.end(), name) == known_fields.end()) {
-      return Status(Code::kInvalidArgument, "unknown field '" + std::string(name) +
-                                                "'; known here: " + join_names(known_fields));
+      return Status(Code::kInvalidArgument, str_format("unknown field '{}'; known here: {}", name,
+                                                       join_names(known_fields)));
     }
   }
   return Status::success();
@@ -418,7 +418,7 @@ Result<std::optional<std::string_view>> bytes_field(const json::object& object,
   RETURN_IF_ERROR(base64_text);
   if (text->has_value() && base64_text->has_value()) {
     return Status(Code::kInvalidArgument,
-                  "give '" + std::string(name) + "' or '" + base64_name + "', not both");
+                  str_format("give '{}' or '{}', not both", name, base64_name));
   }
   if (text->has_value()) {
     arena.push_back(std::move(**text));

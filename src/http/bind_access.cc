@@ -6,6 +6,7 @@
 #include <string>
 
 #include "base/caller.h"
+#include "base/format.h"
 #include "http/json.h"
 #include "http/routes.h"
 
@@ -40,7 +41,8 @@ Result<state::ServiceId> read_service(const std::string& name) {
     }
     known_names.append(known_names.empty() ? "" : ", ").append(entry);
   }
-  return invalid_argument_error("'service' must be one of " + known_names + ", or be left out");
+  return invalid_argument_error(
+      str_format("'service' must be one of {}, or be left out", known_names));
 }
 
 // Converts a JSON list of names to a bit mask. Returns nullopt if the value is not a list, or if it

@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "base/format.h"
 #include "http/admin.h"
 
 #include <algorithm>
@@ -140,7 +141,7 @@ Status get_ready(Admin& admin, const Request&, const Responder& responder) {
   const int unready_status = admin.is_draining() ? 404 : 503;
   responder.send({.status = ready ? 200 : unready_status,
                   .content_type = "text/plain",
-                  .body = ready ? "ready\n" : "not ready: " + reason + "\n"});
+                  .body = ready ? "ready\n" : str_format("not ready: {}\n", reason)});
   return Status::success();
 }
 
@@ -211,7 +212,7 @@ Result<NodeId> node_field(const boost::json::object& object, std::string_view na
   const Result<std::optional<uint64_t>> number = number_field(object, name);
   RETURN_IF_ERROR(number);
   if (!number->has_value() || **number == 0 || **number > UINT32_MAX) {
-    return Status(Code::kInvalidArgument, "'" + std::string(name) + "' must be a node's number");
+    return Status(Code::kInvalidArgument, str_format("'{}' must be a node's number", name));
   }
   return NodeId(static_cast<uint32_t>(**number));
 }
@@ -232,8 +233,7 @@ Status check_addresses(const AddNodeRequest& node) {
        {std::pair("raft", &node.raft_address), std::pair("http", &node.http_address),
         std::pair("resp", &node.resp_address)}) {
     if (!address->empty() && !is_address(*address)) {
-      return Status(Code::kInvalidArgument,
-                    "'" + std::string(name) + "' must be an address, host:port");
+      return Status(Code::kInvalidArgument, str_format("'{}' must be an address, host:port", name));
     }
   }
   return Status::success();
@@ -363,7 +363,7 @@ Status set_replication(Admin& admin, const Request& request, const Responder& re
   RETURN_IF_ERROR(errors.status());
   if (replicas == 0 || replicas > limits::kReplicasMax) {
     return Status(Code::kInvalidArgument,
-                  "'replicas' must be from 1 to " + std::to_string(limits::kReplicasMax));
+                  str_format("'replicas' must be from 1 to {}", limits::kReplicasMax));
   }
   admin.set_replication(static_cast<uint32_t>(replicas), move_counts_responder(responder));
   return Status::success();

@@ -7,6 +7,7 @@
 #include <set>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "http/encoding.h"
 #include "http/shared.h"
 #include "http/socket_exchange.h"
@@ -49,7 +50,8 @@ Status check_no_duplicate_parameters(const Request& request) {
   std::set<std::string_view> names;
   for (const auto& [name, value] : request.query) {
     if (!names.insert(name).second) {
-      return Status(Code::kInvalidArgument, "the query gives '" + name + "' more than once");
+      return Status(Code::kInvalidArgument,
+                    str_format("the query gives '{}' more than once", name));
     }
   }
   return Status::success();
@@ -151,8 +153,7 @@ bool Connection::parse() {
     }
     if (used == 0 && input().size() >= input_buffer_max()) {
       fail(431, Code::kTooLarge,
-           "a chunk extension or the trailer is over " + std::to_string(input_buffer_max()) +
-               " bytes");
+           str_format("a chunk extension or the trailer is over {} bytes", input_buffer_max()));
       return false;
     }
     if (used == 0) {
@@ -179,11 +180,11 @@ bool Connection::check_parse_error(const boost::system::error_code& error) {
   }
   if (error == beast::error::header_limit) {
     fail(431, Code::kTooLarge,
-         "the request line and headers are over " +
-             std::to_string(shared_->options.header_bytes_max) + " bytes");
+         str_format("the request line and headers are over {} bytes",
+                    shared_->options.header_bytes_max));
   } else if (error == beast::error::body_limit) {
     fail(413, Code::kTooLarge,
-         "the body is over " + std::to_string(shared_->options.body_bytes_max) + " bytes");
+         str_format("the body is over {} bytes", shared_->options.body_bytes_max));
   } else {
     fail(400, Code::kInvalidArgument, "this is not HTTP/1.1: " + error.message());
   }
@@ -287,11 +288,11 @@ void Connection::route(const std::shared_ptr<SocketExchange>& exchange) {
   }
   const bool is_known_path = !match.allowed_methods.empty() || request.target == "*";
   if (match.route == nullptr && target && has_empty_segment(*target)) {
-    exchange->send(error_response(
-        Status(Code::kInvalidArgument, "a name in the path " + path() + " is empty (see /docs)")));
+    exchange->send(error_response(Status(
+        Code::kInvalidArgument, str_format("a name in the path {} is empty (see /docs)", path()))));
   } else if (match.route == nullptr && !is_known_path) {
-    exchange->send(
-        error_response(Status(Code::kNotFound, "no such path: " + path() + " (see /docs)")));
+    exchange->send(error_response(
+        Status(Code::kNotFound, str_format("no such path: {} (see /docs)", path()))));
   } else if (match.route == nullptr) {
     Response response;
     if (request.method == Method::kOptions) {

@@ -6,6 +6,7 @@
 #include <map>
 #include <vector>
 
+#include "base/format.h"
 #include "base/status.h"
 #include "base/text.h"
 #include "http/bind_console.h"
@@ -393,7 +394,7 @@ std::string title_of(const RouteDoc& doc) {
 }
 
 std::string link_to(const RouteDoc& doc) {
-  std::string out = "<a href=\"#" + anchor_of(title_of(doc)) + "\"><b class=m>";
+  std::string out = str_format("<a href=\"#{}\"><b class=m>", anchor_of(title_of(doc)));
   out.append(name_of(doc.method)).append("</b> <code>").append(escape_html(doc.pattern));
   return out + "</code></a>";
 }

@@ -9,6 +9,7 @@
 #include <memory>
 
 #include "base/assert.h"
+#include "base/format.h"
 
 namespace quorate::http {
 namespace {
@@ -62,12 +63,14 @@ Bytef* as_zlib_bytes(const char* text) {
 
 Status too_large_error(size_t bytes_max) {
   return Status(Code::kTooLarge,
-                "the body is over " + std::to_string(bytes_max) + " bytes after decompression");
+                str_format("the body is over {} bytes after decompression", bytes_max));
 }
 
 Status too_many_frames_error() {
-  return Status(Code::kTooLarge, "the compressed body has more than " + std::to_string(kFramesMax) +
-                                     " parts (gzip members or zstd frames)");
+  return Status(
+      Code::kTooLarge,
+      str_format("the compressed body has more than {} parts (gzip members or zstd frames)",
+                 kFramesMax));
 }
 
 // gzip() and zstd() compress into `compressed`, and use its size on entry as the limit. They return

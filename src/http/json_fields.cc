@@ -7,6 +7,7 @@
 #include <string>
 #include <utility>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "http/arguments.h"
 
@@ -65,8 +66,7 @@ const json::value* JsonFieldSource::find(const Field& field) {
     return item_;
   }
   if (object_ == nullptr) {
-    record_error(
-        invalid_argument_error("each of '" + std::string(list_name_) + "' must be an object"));
+    record_error(invalid_argument_error(str_format("each of '{}' must be an object", list_name_)));
     return nullptr;
   }
   if (request_ != nullptr && field.rule.resource == verb::ResourceRole::kScope) {
@@ -95,8 +95,7 @@ std::optional<std::string_view> JsonFieldSource::text(const Field& field) {
   const json::value* const value = find(field);
   if (field.name.empty()) {
     if (!value->is_string()) {
-      record_error(
-          invalid_argument_error("each of '" + std::string(list_name_) + "' must be a string"));
+      record_error(invalid_argument_error(str_format("each of '{}' must be a string", list_name_)));
       return std::nullopt;
     }
     const std::string_view text = view_of(value->get_string());
@@ -105,8 +104,7 @@ std::optional<std::string_view> JsonFieldSource::text(const Field& field) {
     }
     std::optional<std::string> bytes = base64_decode(text);
     if (!bytes) {
-      record_error(
-          invalid_argument_error("each of '" + std::string(list_name_) + "' must be base64"));
+      record_error(invalid_argument_error(str_format("each of '{}' must be base64", list_name_)));
       return std::nullopt;
     }
     return arena_.emplace_back(std::move(*bytes));
@@ -130,8 +128,8 @@ std::optional<uint64_t> JsonFieldSource::number(const Field& field) {
   if (value != nullptr && field.name.empty()) {
     const bool is_number = value->is_uint64() || (value->is_int64() && value->get_int64() >= 0);
     if (!is_number) {
-      record_error(invalid_argument_error("each of '" + std::string(list_name_) +
-                                          "' must be a whole number"));
+      record_error(
+          invalid_argument_error(str_format("each of '{}' must be a whole number", list_name_)));
     }
     if (!is_number) {
       return std::nullopt;
@@ -178,8 +176,8 @@ void JsonFieldSource::list(const Field& field, UniqueFunction<void(FieldSource&)
   const std::string base64_name = name + std::string(kBase64Suffix);
   if (object_ != nullptr && object_->contains(base64_name)) {
     if (value != nullptr) {
-      record_error(
-          Status(Code::kInvalidArgument, "give '" + name + "' or '" + base64_name + "', not both"));
+      record_error(Status(Code::kInvalidArgument,
+                          str_format("give '{}' or '{}', not both", name, base64_name)));
       return;
     }
     value = object_->if_contains(base64_name);
@@ -189,7 +187,7 @@ void JsonFieldSource::list(const Field& field, UniqueFunction<void(FieldSource&)
     return;
   }
   if (!value->is_array()) {
-    record_error(invalid_argument_error("'" + name + "' must be a list"));
+    record_error(invalid_argument_error(str_format("'{}' must be a list", name)));
     return;
   }
   for (const json::value& element : value->get_array()) {
@@ -205,13 +203,12 @@ void JsonFieldSource::pairs(const Field& field, PairVisitor on_pair) {
     return;
   }
   if (!value->is_object()) {
-    record_error(invalid_argument_error("'" + std::string(field.name) + "' must be an object"));
+    record_error(invalid_argument_error(str_format("'{}' must be an object", field.name)));
     return;
   }
   for (const auto& pair : value->get_object()) {
     if (!pair.value().is_string()) {
-      record_error(
-          invalid_argument_error("each of '" + std::string(field.name) + "' must be a string"));
+      record_error(invalid_argument_error(str_format("each of '{}' must be a string", field.name)));
       return;
     }
     std::string_view name = view_of(pair.key());
@@ -219,7 +216,7 @@ void JsonFieldSource::pairs(const Field& field, PairVisitor on_pair) {
     if (name.ends_with(kBase64Suffix)) {
       std::optional<std::string> bytes = base64_decode(text);
       if (!bytes.has_value()) {
-        record_error(invalid_argument_error("'" + std::string(name) + "' must be base64"));
+        record_error(invalid_argument_error(str_format("'{}' must be base64", name)));
         return;
       }
       name.remove_suffix(kBase64Suffix.size());
@@ -239,9 +236,9 @@ Status JsonFieldSource::finish() {
         for (const std::string_view known_name : known_fields_) {
           known_names.append(known_names.empty() ? "" : ", ").append(known_name);
         }
-        return invalid_argument_error(
-            "unknown field '" + std::string(view_of(field.key())) +
-            "'; known here: " + (known_names.empty() ? "none" : known_names));
+        return invalid_argument_error(str_format("unknown field '{}'; known here: {}",
+                                                 view_of(field.key()),
+                                                 known_names.empty() ? "none" : known_names));
       }
     }
   }

@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::http {
@@ -218,9 +219,10 @@ Status resolve_headers(const RouteDoc& route, Request& request) {
     if (!existing_value.has_value()) {
       request.query.emplace_back(conditional->parameter, value);
     } else if (*existing_value != value) {
-      return Status(Code::kInvalidArgument,
-                    "the header " + std::string(name) +
-                        " conflicts with an earlier header or with a query parameter");
+      return Status(
+          Code::kInvalidArgument,
+          str_format("the header {} conflicts with an earlier header or with a query parameter",
+                     name));
     }
   }
   return Status::success();

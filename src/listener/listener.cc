@@ -10,6 +10,7 @@
 #include <limits>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "listener/io_threads.h"
 #include "listener/poller.h"
 #include "listener/socket_stream.h"
@@ -95,7 +96,7 @@ Result<tcp::endpoint> endpoint_of(const ListenOptions& options) {
   const asio::ip::address address = asio::ip::make_address(text, error);
   if (error) {
     return Status(Code::kInvalidArgument,
-                  "cannot listen on '" + options.address + "': it must be an IP address");
+                  str_format("cannot listen on '{}': it must be an IP address", options.address));
   }
   return tcp::endpoint(address, options.port);
 }
@@ -117,8 +118,9 @@ Status bind(tcp::acceptor& acceptor, const tcp::endpoint& endpoint, bool reuse_p
     acceptor.listen(kListenBacklog, error);
   }
   if (error) {
-    return Status(Code::kUnavailable, "cannot listen on " + endpoint.address().to_string() + ":" +
-                                          std::to_string(endpoint.port()) + ": " + error.message());
+    return Status(Code::kUnavailable,
+                  str_format("cannot listen on {}:{}: {}", endpoint.address().to_string(),
+                             endpoint.port(), error.message()));
   }
   return Status::success();
 }

@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/caller.h"
+#include "base/format.h"
 
 namespace quorate::meta {
 namespace {
@@ -19,7 +20,7 @@ Result<uint8_t> rights_of(std::string_view role) {
     return rights::kAll;
   }
   return Status(Code::kInvalidArgument,
-                "'" + std::string(role) + "' is not a role; the roles are reader, writer, admin");
+                str_format("'{}' is not a role; the roles are reader, writer, admin", role));
 }
 
 // Returns the service that a grant names, or "" if it names none. `rest` is the part of the grant
@@ -31,10 +32,11 @@ Result<std::string> service_of(std::string_view role, std::string_view rest) {
   if (name.empty() || std::ranges::count(verb::kClientServices, name) != 0) {
     return name;
   }
-  return Status(Code::kInvalidArgument, "'" + name + "' is not a service; the services are " +
-                                            known_services() +
-                                            "; if it is part of a prefix, write " +
-                                            std::string(role) + "::" + std::string(rest));
+  return Status(
+      Code::kInvalidArgument,
+      str_format(
+          "'{}' is not a service; the services are {}; if it is part of a prefix, write {}::{}",
+          name, known_services(), role, rest));
 }
 
 }  // namespace

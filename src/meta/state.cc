@@ -7,6 +7,7 @@
 #include <variant>
 
 #include "base/caller.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "meta/format.h"
@@ -66,7 +67,7 @@ Status check_name(std::string_view name) {
   }
   if (name.size() > limits::kNameBytesMax) {
     return Status(Code::kTooLarge,
-                  "the name is longer than " + std::to_string(limits::kNameBytesMax) + " bytes");
+                  str_format("the name is longer than {} bytes", limits::kNameBytesMax));
   }
   return Status::success();
 }
@@ -79,8 +80,9 @@ Status check_object(const CreateObject& command) {
     return Status(Code::kInvalidArgument, "this service has no named objects");
   }
   if (command.partitions == 0 || command.partitions > limits::kPartitionsMax) {
-    return Status(Code::kInvalidArgument, "the number of partitions must be between 1 and " +
-                                              std::to_string(limits::kPartitionsMax));
+    return Status(
+        Code::kInvalidArgument,
+        str_format("the number of partitions must be between 1 and {}", limits::kPartitionsMax));
   }
   if (command.options.size() > limits::kObjectOptionsBytesMax) {
     return Status(Code::kTooLarge, "the options are too long");
@@ -192,8 +194,9 @@ Answer State::handle(const CreateKeyspace& command, Stamp now) {
   std::vector<std::tuple<uint32_t, uint64_t, uint32_t, GroupId>> ranked;
   for (GroupId previous; const auto& [id, size] : command.candidates) {
     if (map().group(id) == nullptr || id <= std::exchange(previous, id)) {
-      return Status(Code::kInvalidArgument, "the groups must be distinct, and from 1 to " +
-                                                std::to_string(map().groups.size() - 1));
+      return Status(
+          Code::kInvalidArgument,
+          str_format("the groups must be distinct, and from 1 to {}", map().groups.size() - 1));
     }
     ranked.emplace_back(count(id), size, led_keyspaces[map().group(id)->preferred_leader], id);
   }

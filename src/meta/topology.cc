@@ -5,13 +5,14 @@
 #include <string>
 #include <utility>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/limits.h"
 
 namespace quorate::meta {
 namespace {
 
-std::string describe_node(NodeId node) { return "node " + std::to_string(node.value()); }
+std::string describe_node(NodeId node) { return str_format("node {}", node); }
 
 Status make_error(Code code, std::string message) { return Status(code, std::move(message)); }
 
@@ -65,15 +66,16 @@ Status check_spec(const NodeSpec& spec) {
   RETURN_IF_ERROR(check_addresses(spec.addresses));
   if (spec.weight > kWeightMax) {
     return make_error(Code::kInvalidArgument,
-                      "the weight must be between 0 and " + std::to_string(kWeightMax));
+                      str_format("the weight must be between 0 and {}", kWeightMax));
   }
   return Status::success();
 }
 
 Status check_replication(uint32_t replication) {
   if (replication == 0 || replication > limits::kReplicasMax) {
-    return make_error(Code::kInvalidArgument, "the replication factor must be between 1 and " +
-                                                  std::to_string(limits::kReplicasMax));
+    return make_error(
+        Code::kInvalidArgument,
+        str_format("the replication factor must be between 1 and {}", limits::kReplicasMax));
   }
   return Status::success();
 }
@@ -85,16 +87,18 @@ Status check_bootstrap(const Bootstrap& command) {
   RETURN_IF_ERROR(check_replication(command.settings.replication));
   if (command.settings.meta_voters_max == 0 ||
       command.settings.meta_voters_max > limits::kReplicasMax) {
-    return make_error(Code::kInvalidArgument, "the number of meta voters must be between 1 and " +
-                                                  std::to_string(limits::kReplicasMax));
+    return make_error(
+        Code::kInvalidArgument,
+        str_format("the number of meta voters must be between 1 and {}", limits::kReplicasMax));
   }
   if (command.groups == 0 || command.groups > kSlots) {
     return make_error(Code::kInvalidArgument,
-                      "the number of groups must be between 1 and " + std::to_string(kSlots));
+                      str_format("the number of groups must be between 1 and {}", kSlots));
   }
   if (command.nodes.empty() || command.nodes.size() > limits::kNodesMax) {
-    return make_error(Code::kInvalidArgument, "the number of nodes must be between 1 and " +
-                                                  std::to_string(limits::kNodesMax));
+    return make_error(
+        Code::kInvalidArgument,
+        str_format("the number of nodes must be between 1 and {}", limits::kNodesMax));
   }
   bool has_data_node = false;
   for (const NodeSpec& spec : command.nodes) {
@@ -225,7 +229,7 @@ Answer Topology::apply(const SetNodeWeight& command, Stamp now) {
   RETURN_IF_ERROR(found);
   if (command.weight > kWeightMax) {
     return make_error(Code::kInvalidArgument,
-                      "the weight must be between 0 and " + std::to_string(kWeightMax));
+                      str_format("the weight must be between 0 and {}", kWeightMax));
   }
   Node& node = **found;
   if (command.weight == 0) {
@@ -285,9 +289,9 @@ Answer Topology::apply(const RemoveNode& command, Stamp now) {
       std::count_if(map_.groups.begin(), map_.groups.end(),
                     [&](const Group& group) { return needs_node(group, node->id); });
   if (!command.force && dependent_groups > 0) {
-    return make_error(Code::kPreconditionFailed, describe_node(node->id) + " is needed by " +
-                                                     std::to_string(dependent_groups) +
-                                                     " groups; drain it first");
+    return make_error(Code::kPreconditionFailed,
+                      str_format("{} is needed by {} groups; drain it first",
+                                 describe_node(node->id), dependent_groups));
   }
   if (node->state == NodeState::kActive && node->weight > 0 && count_data_nodes() == 1) {
     return make_error(Code::kPreconditionFailed, "no node would be left");
@@ -347,8 +351,7 @@ Answer Topology::apply(const ReportGroups& command, Stamp now) {
   }
   for (const GroupReport& report : command.reports) {
     if (map_.group(report.group) == nullptr) {
-      return make_error(Code::kNotFound,
-                        "group " + std::to_string(report.group.value()) + " is not known");
+      return make_error(Code::kNotFound, str_format("group {} is not known", report.group));
     }
     if (report.reported.term.none()) {
       return make_error(Code::kInvalidArgument, "a report must have a term");
@@ -398,10 +401,10 @@ Answer Topology::apply(const SetLeaderZones& command, Stamp) {
       return node.state != NodeState::kRemoved && node.location.zone == zone;
     });
     if (zone.empty() || !is_known) {
-      return make_error(Code::kNotFound, "no node is in the zone '" + zone + "'");
+      return make_error(Code::kNotFound, str_format("no node is in the zone '{}'", zone));
     }
     if (std::ranges::count(command.zones, zone) > 1) {
-      return make_error(Code::kInvalidArgument, "the zone '" + zone + "' is named twice");
+      return make_error(Code::kInvalidArgument, str_format("the zone '{}' is named twice", zone));
     }
   }
   if (map_.settings.leader_zones == command.zones) {
@@ -423,7 +426,7 @@ Answer Topology::apply(const EvictNode& command, Stamp now) {
 
 Answer Topology::apply(const PinLeader& command, Stamp) {
   Group* const group = map_.group(command.group);
-  const std::string name = "group " + std::to_string(command.group.value());
+  const std::string name = str_format("group {}", command.group);
   if (group == nullptr) {
     return make_error(Code::kNotFound, name + " is not known");
   }
@@ -432,13 +435,14 @@ Answer Topology::apply(const PinLeader& command, Stamp) {
   }
   if (!command.node.none() && !contains(group->desired_voters, command.node)) {
     return make_error(Code::kPreconditionFailed,
-                      describe_node(command.node) + " is not a voter of " + name);
+                      str_format("{} is not a voter of {}", describe_node(command.node), name));
   }
   if (const NodeId leader = group->leader_rule.use.volatile_leader;
       !command.node.none() && !leader.none() && leader != command.node) {
     return make_error(Code::kPreconditionFailed,
-                      name + " has volatile keys, which a new leader would not have; to give " +
-                          "them up, run 'quorate cluster transfer' first");
+                      str_format("{} has volatile keys, which a new leader would not have; to give "
+                                 "them up, run 'quorate cluster transfer' first",
+                                 name));
   }
   group->leader_rule.pinned = command.node;
   return Success(replan());
@@ -570,9 +574,9 @@ Status Topology::check_can_spare_node(const Node& node) const {
   const size_t remaining = count_data_nodes() - 1;
   if (remaining < map_.settings.replication) {
     return make_error(Code::kPreconditionFailed,
-                      std::to_string(remaining) + " nodes would be left for " +
-                          std::to_string(map_.settings.replication) +
-                          " replicas; add a node or lower the replication factor first");
+                      str_format("{} nodes would be left for {} replicas; add a node or lower the "
+                                 "replication factor first",
+                                 remaining, map_.settings.replication));
   }
   return Status::success();
 }
@@ -596,9 +600,9 @@ Status Topology::check_can_replace(NodeId source, NodeId target) const {
   }
   for (const Node& node : map_.nodes) {
     if (node.replaces == source && node.id != target && node.state == NodeState::kJoining) {
-      return make_error(
-          Code::kPreconditionFailed,
-          describe_node(source) + " is being replaced by " + describe_node(node.id) + " already");
+      return make_error(Code::kPreconditionFailed,
+                        str_format("{} is being replaced by {} already", describe_node(source),
+                                   describe_node(node.id)));
     }
   }
   for (const Group& group : map_.groups) {
@@ -625,8 +629,8 @@ Status Topology::check_address_unused(const std::string& raft_address, NodeId ow
   for (const Node& node : map_.nodes) {
     if (node.id != owner && node.state != NodeState::kRemoved && !node.dead &&
         node.addresses.raft == raft_address) {
-      return make_error(Code::kAlreadyExists,
-                        "the address " + raft_address + " belongs to " + describe_node(node.id));
+      return make_error(Code::kAlreadyExists, str_format("the address {} belongs to {}",
+                                                         raft_address, describe_node(node.id)));
     }
   }
   return Status::success();

@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
@@ -29,7 +30,7 @@ Result<std::unique_ptr<Node>> Node::open(const Environment& environment, const O
   }
   if (options.groups == 0 || options.groups > kSlots) {
     return Status(Code::kInvalidArgument,
-                  "the number of groups must be from 1 to " + std::to_string(kSlots));
+                  str_format("the number of groups must be from 1 to {}", kSlots));
   }
   if (options.partitions > options.groups) {
     return Status(Code::kInvalidArgument,

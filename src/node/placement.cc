@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "meta/topology.h"
@@ -700,16 +701,16 @@ void PlacementDriver::finalize_upgrade(Done done) {
     }
   }
   for (const NodeId member : members) {
-    const std::string name = "node " + std::to_string(member.value());
+    const std::string name = str_format("node {}", member);
     if (!node_.peers().is_alive(member)) {
       return done(Status(Code::kPreconditionFailed,
                          name + " does not respond; start it with the new release, or remove it"));
     }
     if (const uint8_t member_level = node_.peers().level_of(member); member_level < level) {
-      return done(Status(Code::kPreconditionFailed, name + " runs an older release (format level " +
-                                                        std::to_string(member_level) +
-                                                        " instead of " + std::to_string(level) +
-                                                        "); upgrade it first"));
+      return done(Status(
+          Code::kPreconditionFailed,
+          str_format("{} runs an older release (format level {} instead of {}); upgrade it first",
+                     name, member_level, level)));
     }
   }
   propose_at_level(meta::ReportGroups(), level,

@@ -12,6 +12,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 
 namespace quorate::os {
 namespace {
@@ -33,11 +34,12 @@ constexpr char kLockName[] = "lock";
 Status check_path(const std::string& path) {
   if (path.empty() || path.front() == '/' || path.contains('\0')) {
     return Status(Code::kInvalidArgument,
-                  "path '" + path + "' must be relative to the root directory");
+                  str_format("path '{}' must be relative to the root directory", path));
   }
   const std::string delimited = "/" + path + "/";
   if (delimited.contains("/../")) {
-    return Status(Code::kInvalidArgument, "path '" + path + "' leads outside the root directory");
+    return Status(Code::kInvalidArgument,
+                  str_format("path '{}' leads outside the root directory", path));
   }
   return {};
 }
@@ -66,7 +68,8 @@ Result<int> lock_directory(int root, const std::string& name) {
     const int error = errno;
     ::close(lock);
     if (error == EWOULDBLOCK) {
-      return Status(Code::kUnavailable, "the directory " + name + " is in use by another process");
+      return Status(Code::kUnavailable,
+                    str_format("the directory {} is in use by another process", name));
     }
     return errno_status("lock " + name, error);
   }
@@ -136,7 +139,7 @@ Status rename_at(int root, const std::string& source, const std::string& target)
   RETURN_IF_ERROR(check_path(source));
   RETURN_IF_ERROR(check_path(target));
   if (::renameat(root, source.c_str(), root, target.c_str()) != 0) {
-    return errno_status("rename " + source + " to " + target, errno);
+    return errno_status(str_format("rename {} to {}", source, target), errno);
   }
   return {};
 }

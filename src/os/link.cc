@@ -20,6 +20,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 
 namespace quorate::os {
@@ -497,7 +498,7 @@ Status check_own_certificate(ssl::context& context, NodeId node) {
   SSL_CTX* const native = context.native_handle();
   X509* const certificate = ::SSL_CTX_get0_certificate(native);
   if (!is_certificate_for(certificate, node)) {
-    return Status(Code::kInvalidArgument, "it does not name node-" + std::to_string(node.value()));
+    return Status(Code::kInvalidArgument, str_format("it does not name node-{}", node));
   }
   STACK_OF(X509)* chain = nullptr;
   (void)::SSL_CTX_ctrl(native, SSL_CTRL_GET_CHAIN_CERTS, 0, &chain);

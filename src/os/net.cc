@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/lifetime.h"
 #include "base/limits.h"
 #include "base/parse.h"
@@ -171,7 +172,7 @@ Status Net::Core::listen() {
   const std::optional<Address> address = parse_address(options_.listen_address);
   if (!address.has_value()) {
     return Status(Code::kInvalidArgument,
-                  "address '" + options_.listen_address + "' is not host:port");
+                  str_format("address '{}' is not host:port", options_.listen_address));
   }
   error_code error;
   tcp::resolver resolver(loop_.context());
@@ -190,7 +191,7 @@ Status Net::Core::listen() {
   }
   if (error) {
     return Status(Code::kUnavailable,
-                  "listen on " + options_.listen_address + ": " + error.message());
+                  str_format("listen on {}: {}", options_.listen_address, error.message()));
   }
   accept();
   return {};

@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/prng.h"
 #include "os/clock.h"
 #include "os/file.h"
@@ -184,7 +185,7 @@ Result<SyncLatencyStats> measure_sync(const std::string& directory, int samples)
 Result<DiskSpace> disk_space(const std::string& directory) {
   struct statvfs fs_stats = {};
   if (::statvfs(directory.c_str(), &fs_stats) != 0) {
-    return Status(Code::kUnavailable, "the free space of " + directory + " cannot be read");
+    return Status(Code::kUnavailable, str_format("the free space of {} cannot be read", directory));
   }
   return DiskSpace{fs_stats.f_bavail * fs_stats.f_frsize, fs_stats.f_blocks * fs_stats.f_frsize};
 }

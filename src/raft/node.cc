@@ -5,6 +5,7 @@
 #include <string>
 #include <utility>
 
+#include "base/format.h"
 #include "base/shrink.h"
 #include "raft/core.h"
 #include "raft/ready.h"
@@ -54,13 +55,13 @@ std::string render(const Config& config) {
 }
 
 std::string render(const Progress& peer) {
-  std::string out = "\n  " + to_text(peer.node) + ": ";
+  std::string out = str_format("\n  {}: ", to_text(peer.node));
   switch (peer.state) {
     case ProgressState::kProbe: out += "probe"; break;
     case ProgressState::kReplicate: out += "replicate"; break;
     case ProgressState::kSnapshot: out += "snapshot"; break;
   }
-  out += " match " + to_text(peer.match) + " next " + to_text(peer.next);
+  out += str_format(" match {} next {}", to_text(peer.match), to_text(peer.next));
   if (peer.inflight.messages() > 0) {
     out += " inflight " + to_text(uint64_t{peer.inflight.messages()});
   }
@@ -77,7 +78,7 @@ std::string render(const Progress& peer) {
 }
 
 std::string render(const LogHole& hole) {
-  return " hole " + to_text(hole.first) + ".." + to_text(hole.last);
+  return str_format(" hole {}..{}", to_text(hole.first), to_text(hole.last));
 }
 
 const char* name_of(const std::variant<Follower, Candidate, Leader>& role) {
@@ -1287,16 +1288,17 @@ void Node::Core::on_compacted(const SnapshotMeta& meta) {
 // each peer of a leader.
 
 std::string Node::Core::describe_self() const {
-  std::string text = to_text(options.id) + ": " + name_of(role) + " term " + to_text(term);
+  std::string text =
+      str_format("{}: {} term {}", to_text(options.id), name_of(role), to_text(term));
   if (!vote.none()) {
     text += " vote " + to_text(vote);
   }
   if (std::holds_alternative<Follower>(role) && !known_leader().none()) {
     text += " leader " + to_text(known_leader());
   }
-  text += " log " + to_text(log.base()) + ".." + to_text(log.last()) + " term " +
-          to_text(log.last_term()) + " durable " + to_text(log.durable()) + " commit " +
-          to_text(commit) + " applied " + to_text(applied);
+  text += str_format(" log {}..{} term {} durable {} commit {} applied {}", to_text(log.base()),
+                     to_text(log.last()), to_text(log.last_term()), to_text(log.durable()),
+                     to_text(commit), to_text(applied));
   for (const LogHole& hole : log.holes()) {
     text += render(hole);
   }

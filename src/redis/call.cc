@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/prng.h"
@@ -369,7 +370,7 @@ void Call::require_reply_within_limit(size_t bytes) const {
   if (context.defers_large_reply && command.is_plain_read()) {
     abort_with(Outcome::kLargeReply);
   }
-  std::string limit = std::to_string(reply.charged_bytes_max() >> 20) + " MiB";
+  std::string limit = str_format("{} MiB", reply.charged_bytes_max() >> 20);
   std::string_view advice = paging_advice(command);
   if (context.store != nullptr && reply.charged_bytes_max() == limits::kRedisReplyBytesMax) {
     limit += ", the limit for scripts and for requests that write";
@@ -377,7 +378,7 @@ void Call::require_reply_within_limit(size_t bytes) const {
       advice = "to drain the list, repeat LPOP with a count, and neither DEL nor LTRIM it";
     }
   }
-  fail("TOOLARGE the response would have more than " + limit + "; " + std::string(advice));
+  fail(str_format("TOOLARGE the response would have more than {}; {}", limit, advice));
 }
 
 void Call::abort_with(Outcome outcome) {

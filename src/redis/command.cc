@@ -5,6 +5,7 @@
 #include <array>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "redis/families.h"
@@ -156,7 +157,7 @@ std::string level_error(const Command& command, Arguments arguments, uint8_t act
 }
 
 std::string wrong_arity_error(std::string_view name) {
-  return "ERR wrong number of arguments for '" + std::string(name) + "' command";
+  return str_format("ERR wrong number of arguments for '{}' command", name);
 }
 
 std::string unknown_command_error(Arguments arguments) {
@@ -164,13 +165,13 @@ std::string unknown_command_error(Arguments arguments) {
   for (size_t at = 1; at < arguments.size() && arguments_text.size() < kQuotedBytesMax; ++at) {
     arguments_text += quote_truncated(arguments[at], kQuotedBytesMax - arguments_text.size()) + " ";
   }
-  return "ERR unknown command " + quote_truncated(arguments[0], kQuotedBytesMax) +
-         ", with args beginning with: " + arguments_text;
+  return str_format("ERR unknown command {}, with args beginning with: {}",
+                    quote_truncated(arguments[0], kQuotedBytesMax), arguments_text);
 }
 
 std::string unknown_subcommand_error(Arguments arguments) {
-  return "ERR unknown subcommand " + quote_truncated(arguments[1], kQuotedBytesMax) + ". Try " +
-         upper_case(arguments[0]) + " HELP.";
+  return str_format("ERR unknown subcommand {}. Try {} HELP.",
+                    quote_truncated(arguments[1], kQuotedBytesMax), upper_case(arguments[0]));
 }
 
 bool has_option(Arguments arguments, size_t first, std::string_view lower_word) {

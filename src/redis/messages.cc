@@ -5,6 +5,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "redis/families.h"
 #include "redis/member_collection.h"
@@ -99,8 +100,10 @@ void publish(Call& call) {
 
 template <SubscriptionKind kKind>
 void list_channels(Call& call) {
-  Call::require(call.size() <= 3, "ERR unknown subcommand or wrong number of arguments for '" +
-                                      std::string(call[1]) + "'. Try PUBSUB HELP.");
+  Call::require(
+      call.size() <= 3,
+      str_format("ERR unknown subcommand or wrong number of arguments for '{}'. Try PUBSUB HELP.",
+                 call[1]));
   const GlobPattern pattern(call, call.size() == 3 ? call[2] : "*");
   const ReplyWriter::Savepoint savepoint = call.reply.savepoint();
   std::optional<std::string_view> last;

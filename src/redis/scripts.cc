@@ -17,6 +17,7 @@
 #include <algorithm>
 
 #include "base/crc.h"
+#include "base/format.h"
 #include "redis/families.h"
 #include "redis/interpreter.h"
 #include "redis/member_collection.h"
@@ -91,8 +92,10 @@ void clear_meta_rows(Call& call, MetaRowKind meta_rows) {
 }
 
 void require_max_arguments(const Call& call, size_t words) {
-  Call::require(call.size() <= words, "ERR unknown subcommand or wrong number of arguments for '" +
-                                          std::string(call[1]) + "'. Try FUNCTION HELP.");
+  Call::require(
+      call.size() <= words,
+      str_format("ERR unknown subcommand or wrong number of arguments for '{}'. Try FUNCTION HELP.",
+                 call[1]));
 }
 
 template <MetaRowKind kMetaRows>
@@ -363,7 +366,7 @@ void put_library(Call& call) {
     Writer(row).bytes(call[at]);
     if (!CollectionRows(call, MetaRowKind::kFunctions, "f")
              .put(lower_case(call[at]), row.append(call[kLibraryName]))) {
-      Call::fail("ERR Function " + std::string(call[at]) + " already exists");
+      Call::fail(str_format("ERR Function {} already exists", call[at]));
     }
   }
   call.reply.ok();
@@ -387,7 +390,7 @@ std::string_view parse_library_name(std::string_view& source) {
   Call::require(name.has_value(), "ERR Library name was not given");
   Call::require(function_name_error(*name).empty(), function_name_error(*name));
   if (!equals_ignore_case(words[0], "#!lua")) {
-    Call::fail("ERR Engine '" + std::string(words[0].substr(2)) + "' not found");
+    Call::fail(str_format("ERR Engine '{}' not found", words[0].substr(2)));
   }
   return *name;
 }
@@ -399,7 +402,7 @@ std::string_view add_library(Call& call, std::string_view source, bool replaces,
   std::string_view code = source;
   const std::string_view name = parse_library_name(code);
   if (!replaces && CollectionRows(call, MetaRowKind::kFunctions, "l").find(name).has_value()) {
-    Call::fail("ERR Library " + quote + std::string(name) + quote + " already exists");
+    Call::fail(str_format("ERR Library {}{}{} already exists", quote, name, quote));
   }
   const std::string hash = require_interpreter(call).hash_of(source);
   std::vector<std::string> function_words;

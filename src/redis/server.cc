@@ -3,6 +3,7 @@
 // and the internal commands that read and change the settings of a keyspace.
 #include <algorithm>
 
+#include "base/format.h"
 #include "redis/collection.h"
 #include "redis/families.h"
 #include "redis/messages.h"
@@ -58,8 +59,10 @@ std::string require_one_of(Call& call, std::initializer_list<std::string_view> v
     }
     allowed_values.append(allowed_values.empty() ? "" : ", ").append(value);
   }
-  Call::fail("ERR CONFIG SET failed (possibly related to argument '" + std::string(call[1]) +
-             "') - argument(s) must be one of the following: " + allowed_values);
+  Call::fail(
+      str_format("ERR CONFIG SET failed (possibly related to argument '{}') - argument(s) must be "
+                 "one of the following: {}",
+                 call[1], allowed_values));
 }
 
 // The largest value is ten years, like verb::kFenceLifetimeMax.

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "redis/call.h"
@@ -106,7 +107,8 @@ class KvOptionParser {
     if (!state::parse_int64(operand, number)) {
       number_error_ = kNotAnInteger;
     } else if (number <= 0 || number > millis_max / option.unit_millis) {
-      number_error_ = "ERR invalid expire time in '" + lower_case(arguments_[0]) + "' command";
+      number_error_ =
+          str_format("ERR invalid expire time in '{}' command", lower_case(arguments_[0]));
     } else {
       options_.ttl.millis = number * option.unit_millis;
     }
@@ -185,7 +187,7 @@ std::string parse_kv_mtouch(Arguments arguments, RequestedTtl& ttl) {
 
 std::string check_kv_keys(const KeyUses& uses) {
   if (uses.size() > limits::kBatchItemsMax) {
-    return "TOOLARGE a command takes at most " + std::to_string(limits::kBatchItemsMax) + " keys";
+    return str_format("TOOLARGE a command takes at most {} keys", limits::kBatchItemsMax);
   }
   for (const KeyUse& use : uses) {
     if (const std::string_view error = key_error(use.key); !error.empty()) {

@@ -9,6 +9,7 @@
 #include <set>
 #include <utility>
 
+#include "base/format.h"
 #include "base/when_all.h"
 #include "login/budget.h"
 #include "meta/state.h"
@@ -107,8 +108,8 @@ std::string request_timeout_reason(const node::Node& node, const OutageTracker& 
   for (const auto& [group, failed_at] : node.timed_out_requests().latest) {
     if (now - failed_at <= node::TimedOutRequests::kUnreadyFor &&
         !outages.is_down(group, failed_at)) {
-      return "a request to group " + std::to_string(group.value()) +
-             " has timed out; look for long commands and missing nodes";
+      return str_format(
+          "a request to group {} has timed out; look for long commands and missing nodes", group);
     }
   }
   return {};
@@ -503,34 +504,34 @@ void NodeAdmin::add_warnings(const meta::ClusterMap& map, http::ClusterStatus& s
       continue;
     }
     if (const Status eviction_status = meta::check_can_evict(map, node.id); !eviction_status.ok()) {
-      status.warnings.push_back("Node " + std::to_string(node.id.value()) +
-                                " is dead, and will not be replaced: " + eviction_status.message() +
-                                ".");
+      status.warnings.push_back(str_format("Node {} is dead, and will not be replaced: {}.",
+                                           node.id, eviction_status.message()));
     }
   }
   for (const meta::Node& node : map.nodes) {
     const auto& report = deps_.node.peers().report_of(node.id);
     if (report.memory.low_memory_services != 0 && !node.dead) {
-      status.warnings.push_back("Node " + std::to_string(node.id.value()) +
-                                " is at its memory limit, so writes that add data are refused.");
+      status.warnings.push_back(str_format(
+          "Node {} is at its memory limit, so writes that add data are refused.", node.id));
     } else if (report.memory.refuses_producers && !node.dead) {
-      status.warnings.push_back("Node " + std::to_string(node.id.value()) +
-                                " is near its memory limit, so pushes onto lists are refused.");
+      status.warnings.push_back(str_format(
+          "Node {} is near its memory limit, so pushes onto lists are refused.", node.id));
     }
     if (report.is_short_of_disk) {
-      status.warnings.push_back("The disk of node " + std::to_string(node.id.value()) +
-                                " is nearly full, so writes that add data are refused there.");
+      status.warnings.push_back(str_format(
+          "The disk of node {} is nearly full, so writes that add data are refused there.",
+          node.id));
     }
   }
   for (const NodeId id : find_badly_connected(deps_.node)) {
-    status.warnings.push_back("Node " + std::to_string(id.value()) +
-                              " cannot reach all running nodes. Check the network between them.");
+    status.warnings.push_back(
+        str_format("Node {} cannot reach all running nodes. Check the network between them.", id));
   }
   if (is_lease_too_short()) {
     status.warnings.push_back(
-        "The lease of " + std::to_string(deps_.config.lease.millis()) +
-        " ms is too short for the distance between the nodes, so reads are slow and caches have "
-        "no hits. Set consensus.preset to continent or global.");
+        str_format("The lease of {} ms is too short for the distance between the nodes, so reads "
+                   "are slow and caches have no hits. Set consensus.preset to continent or global.",
+                   deps_.config.lease.millis()));
   }
 }
 
@@ -554,8 +555,7 @@ bool NodeAdmin::all_processes_ready(std::string& reason) {
       reason = unready_reason(sibling, Instant());
     }
     if (!reason.empty()) {
-      reason =
-          "node " + std::to_string(sibling.value()) + " of this machine is not ready: " + reason;
+      reason = str_format("node {} of this machine is not ready: {}", sibling, reason);
       return false;
     }
   }
@@ -614,10 +614,11 @@ bool NodeAdmin::ready(std::string& not_ready_reason) {
     return false;
   }
   if (const Duration age = deps_.node.flush_age(); age >= kHungDiskTimeout) {
-    not_ready_reason = deps_.node.storage().is_flush_postponed()
-                           ? "the log has been waiting for a free file descriptor"
-                           : "the disk of " + deps_.config.data + " has not completed a write";
-    not_ready_reason += " for " + std::to_string(age.millis() / 1'000) + " s";
+    not_ready_reason =
+        deps_.node.storage().is_flush_postponed()
+            ? "the log has been waiting for a free file descriptor"
+            : str_format("the disk of {} has not completed a write", deps_.config.data);
+    not_ready_reason += str_format(" for {} s", age.millis() / 1'000);
     return false;
   }
   if (deps_.placement.is_removed()) {
@@ -639,16 +640,17 @@ bool NodeAdmin::ready(std::string& not_ready_reason) {
   }
   if (!deps_.node.replicas().halted().empty()) {
     const auto& [group, reason] = *deps_.node.replicas().halted().begin();
-    not_ready_reason = "group " + std::to_string(group.value()) +
-                       " is halted on this node: " + reason +
-                       "; see 'A group is halted' in docs/operations/failures.md";
+    not_ready_reason = str_format(
+        "group {} is halted on this node: {}; see 'A group is halted' in "
+        "docs/operations/failures.md",
+        group, reason);
     return false;
   }
   const std::string timeout_reason =
       request_timeout_reason(deps_.node, outages_, deps_.clock.now());
   if (const Duration age = deps_.long_commands.age_max(); age >= kBlockedGroupTimeout) {
     not_ready_reason =
-        "a command has been blocking its group for " + std::to_string(age.millis() / 1'000) + " s";
+        str_format("a command has been blocking its group for {} s", age.millis() / 1'000);
     if (!timeout_reason.empty()) {
       not_ready_reason += ", and " + timeout_reason;
     }
@@ -662,9 +664,10 @@ bool NodeAdmin::ready(std::string& not_ready_reason) {
   // another process uses this node's number, report the duplicate as the reason.
   if (const std::string duplicate_address = deps_.net.duplicate_node_address();
       !duplicate_address.empty()) {
-    not_ready_reason = "node " + std::to_string(deps_.config.node) +
-                       " is already running as another process at " + duplicate_address +
-                       "; stop one of the two, or give it another node number";
+    not_ready_reason = str_format(
+        "node {} is already running as another process at {}; stop one of the two, or give it "
+        "another node number",
+        deps_.config.node, duplicate_address);
   }
   return false;
 }
@@ -704,7 +707,7 @@ bool NodeAdmin::can_serve(std::string& reason) {
     if (ignored.contains(id)) {
       catch_up_.start_checks({id}, now);  // takes effect when the group has a leader again
     } else if ((since == Instant() || now - since > grace) && is_member(*cluster_map, id)) {
-      reason = "group " + std::to_string(id.value()) + " has no leader";
+      reason = str_format("group {} has no leader", id);
       if (deps_.node.group(id) != nullptr && deps_.node.group(id)->raft().is_suspect()) {
         reason +=
             ", and this node has lost its data of that group. Do not delete the directories of "
@@ -776,13 +779,13 @@ bool NodeAdmin::is_caught_up(const meta::ClusterMap& map, const std::set<GroupId
     return true;
   }
   if (const uint64_t entries = entries_to_apply(deps_.node); has_all_replicas_ && entries != 0) {
-    reason = "this node is still replaying its log (entries left: " + std::to_string(entries) + ")";
+    reason = str_format("this node is still replaying its log (entries left: {})", entries);
   } else {
-    reason = "this node is still receiving the data of " + std::to_string(missing_replicas) +
-             " of its " +
-             std::to_string(std::max(missing_replicas, deps_.node.group_ids().size())) +
-             " groups (" + std::to_string(deps_.net.counters().bytes_received >> 20) +
-             " MiB received since startup); do not stop another node";
+    reason = str_format(
+        "this node is still receiving the data of {} of its {} groups ({} MiB received since "
+        "startup); do not stop another node",
+        missing_replicas, std::max(missing_replicas, deps_.node.group_ids().size()),
+        deps_.net.counters().bytes_received >> 20);
   }
   return false;
 }
@@ -818,7 +821,7 @@ void NodeAdmin::replace_node(NodeId source, NodeId target, Done done) {
 void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
   node::Group* local_group = deps_.node.group(group);
   if (group.value() > deps_.node.groups()) {
-    done(Status(Code::kNotFound, "there is no group " + std::to_string(group.value())));
+    done(Status(Code::kNotFound, str_format("there is no group {}", group)));
     return;
   }
   if (local_group == nullptr || !local_group->is_leader()) {
@@ -853,9 +856,10 @@ void NodeAdmin::pin_leader(GroupId group, NodeId node, Done done) {
   // The meta group accepts a repeated pin without a check.
   if (const meta::Group* const entry = map() == nullptr ? nullptr : map()->group(group);
       entry != nullptr && entry->leader_rule.pinned == node && is_pin_lost(*entry)) {
-    return done(Status(Code::kPreconditionFailed,
-                       "the pin does not hold, because node " + std::to_string(node.value()) +
-                           " is no longer a voter of group " + std::to_string(group.value())));
+    return done(
+        Status(Code::kPreconditionFailed,
+               str_format("the pin does not hold, because node {} is no longer a voter of group {}",
+                          node, group)));
   }
   propose(meta::PinLeader{group, node}, std::move(done));
 }
@@ -867,8 +871,8 @@ void NodeAdmin::finalize_upgrade(Done done) {
   fetch_fresh_status([this, done = std::move(done)](const http::ClusterStatus& status) mutable {
     for (const http::NodeStatus& node : status.nodes) {
       if (node.alive && node.state != "removed" && node.not_ready_reason == kNoResponse) {
-        return done(Status(Code::kPreconditionFailed,
-                           "node " + std::to_string(node.id.value()) + " does not respond"));
+        return done(
+            Status(Code::kPreconditionFailed, str_format("node {} does not respond", node.id)));
       }
     }
     deps_.placement.finalize_upgrade(
@@ -1038,8 +1042,8 @@ void NodeAdmin::collect_cluster_metrics() {
             deps_.node.active_level());
   const meta::State* const meta_state = deps_.placement.state();
   set_gauge(metrics, "quorate_cluster_users_and_tokens",
-            "Users and access tokens, of which a cluster can have " +
-                std::to_string(limits::kPrincipalsMax) + ".",
+            str_format("Users and access tokens, of which a cluster can have {}.",
+                       limits::kPrincipalsMax),
             meta_state == nullptr ? 0 : meta_state->principal_count());
   set_gauge(metrics, "quorate_node_round_trip_seconds",
             "Round-trip time to the farthest node; 0 within a data center.",
@@ -1060,7 +1064,7 @@ void NodeAdmin::collect_thread_metrics() {
   report("loop", login::thread_cpu_time());
   const std::vector<Duration> times = deps_.io_threads.cpu_times();
   for (size_t number = 0; number < times.size(); ++number) {
-    report("io-" + std::to_string(number), times[number]);
+    report(str_format("io-{}", number), times[number]);
   }
 }
 

@@ -7,6 +7,7 @@
 #include <string_view>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "resp/client/diagnostics.h"
 #include "server/monitors/long_command_monitor.h"
 #include "server/services/kv_work.h"
@@ -85,10 +86,12 @@ Result<std::vector<node::SkippedCommand>> read_skip_files(env::Disk& disk) {
     const std::string stem = name.substr(0, name.find('.'));
     const auto command = node::CommandId::parse(stem.substr(stem.find('-') + 1));
     if (!command.has_value() || name != node::SkippedCommand::file_name(*command, is_confirmed)) {
-      return Status(Code::kInvalidArgument,
-                    "the file " + name +
-                        " in the data directory has an invalid command number or checksum; remove "
-                        "it, and copy the name of the skip file from the message about the halt");
+      return Status(
+          Code::kInvalidArgument,
+          str_format(
+              "the file {} in the data directory has an invalid command number or checksum; remove "
+              "it, and copy the name of the skip file from the message about the halt",
+              name));
     }
     if (is_confirmed ||
         std::ranges::count(*names, node::SkippedCommand::file_name(*command, true)) == 0) {
@@ -110,14 +113,13 @@ Status confirm_skip_file(env::Disk& disk, const node::CommandId& command) {
 
 Result<std::string> save_command(env::Disk& disk, const node::CommandId& id,
                                  const state::BatchCommand& command) {
-  const std::string name = "command-" + id.text() + ".txt";
+  const std::string name = str_format("command-{}.txt", id.text());
   const Result<std::unique_ptr<env::File>> file = disk.open(name, env::OpenMode::kCreate);
   RETURN_IF_ERROR(file);
   CommandDumpWriter out(**file);
-  out.add_text("# " + name_of_command(command) + "\n");
+  out.add_text(str_format("# {}\n", name_of_command(command)));
   if (const std::optional<RedisCommandsView> commands = redis_commands_in(command)) {
-    out.add_text("# keyspace id " + std::to_string(commands->keyspace) + ", database " +
-                 std::to_string(commands->db) + "\n");
+    out.add_text(str_format("# keyspace id {}, database {}\n", commands->keyspace, commands->db));
     for (const std::string_view key : commands->condition_keys) {
       out.add_text("# has a condition on the key ");
       out.add_quoted(key);

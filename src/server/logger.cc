@@ -5,6 +5,8 @@
 
 #include <ctime>
 
+#include "base/format.h"
+
 namespace quorate::server {
 namespace {
 
@@ -30,7 +32,7 @@ std::string format_timestamp(Stamp wall) {
   const size_t size = strftime(date, sizeof date, "%Y-%m-%dT%H:%M:%S.", &parts);
   std::string micros = std::to_string(wall.micros() % 1'000'000);
   micros.insert(0, 6 - micros.size(), '0');
-  return std::string(date, size) + micros + "Z";
+  return str_format("{}{}Z", std::string(date, size), micros);
 }
 
 void LogField::append(std::string& line) const {

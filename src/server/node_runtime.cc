@@ -10,6 +10,7 @@
 #include <iterator>
 #include <string>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/prng.h"
 #include "base/text.h"
@@ -181,9 +182,12 @@ void log_recovery_notes(node::Node& node, const Logger& log) {
   for (const auto& [command, is_confirmed] : node.replicas().skipped_commands()) {
     const node::Group* const group = node.group(command.group);
     if (!is_confirmed && group != nullptr && group->applied() < command.index) {
-      log.warning("recovery",
-                  {{"note", "a skip file will halt its group at command " + command.text() +
-                                " until all replicas agree to skip it"}});
+      log.warning(
+          "recovery",
+          {{"note",
+            str_format(
+                "a skip file will halt its group at command {} until all replicas agree to skip it",
+                command.text())}});
     }
   }
 }
@@ -470,9 +474,9 @@ Status NodeRuntime::check_cluster_id(uint64_t cluster) const {
   if (config_.cluster_id == cluster || config_.cluster_id == Config().cluster_id) {
     return Status::success();
   }
-  return Status(Code::kInvalidArgument, "the data directory belongs to cluster " +
-                                            std::to_string(cluster) + ", not to cluster " +
-                                            std::to_string(config_.cluster_id));
+  return Status(Code::kInvalidArgument,
+                str_format("the data directory belongs to cluster {}, not to cluster {}", cluster,
+                           config_.cluster_id));
 }
 
 Status NodeRuntime::open_access() {
@@ -902,14 +906,15 @@ void NodeRuntime::report_emptied_keyspaces() {
     const std::string message =
         object.partitions.size() == 1
             ? "It has a new leader, which starts without keys."
-            : "Partitions with a new leader, which starts without keys: " + std::to_string(count) +
-                  " of " + std::to_string(object.partitions.size()) + ".";
+            : str_format("Partitions with a new leader, which starts without keys: {} of {}.",
+                         count, object.partitions.size());
     log_.warning("emptied", {{"keyspace", object.name}, {"message", message}});
-    console_->record_event({.severity = ClusterEvent::Severity::kWarning,
-                            .kind = "emptied",
-                            .title = "The volatile keyspace " + object.name + " was emptied",
-                            .detail = message,
-                            .service = state::ServiceId::kKv});
+    console_->record_event(
+        {.severity = ClusterEvent::Severity::kWarning,
+         .kind = "emptied",
+         .title = str_format("The volatile keyspace {} was emptied", object.name),
+         .detail = message,
+         .service = state::ServiceId::kKv});
   }
 }
 
@@ -918,10 +923,11 @@ void NodeRuntime::report_emptied_keyspaces() {
 void NodeRuntime::record_deletion(const Caller* caller, std::string_view peer,
                                   const listener::Deletion& deletion) {
   const std::string& action = deletion.action;
-  const std::string title = (caller == nullptr ? "A client" : caller->name()) + " sent " +
-                            (is_utf8(action) ? action : percent_encode(action));
-  const std::string detail = "From " + std::string(peer) + "." + undo_advice(deletion);
-  log_.warning("deleted", {{"message", title + ". " + detail}});
+  const std::string title =
+      str_format("{} sent {}", caller == nullptr ? "A client" : caller->name(),
+                 is_utf8(action) ? action : percent_encode(action));
+  const std::string detail = str_format("From {}.{}", peer, undo_advice(deletion));
+  log_.warning("deleted", {{"message", str_format("{}. {}", title, detail)}});
   const Instant now = clock_.now();
   if (std::exchange(last_deletion_, title) == title && now < next_equal_deletion_at_ &&
       deletion.kind != listener::Deletion::Kind::kDropKeyspace) {
@@ -954,8 +960,10 @@ std::string NodeRuntime::undo_advice(const listener::Deletion& deletion) {
   const env::Clock& cluster_clock = node_->clock();
   const Stamp received_at = cluster_clock.wall() - (cluster_clock.now() - deletion.started_at);
   const auto command = [&deletion](const std::string& point) {
-    return "run quorate restore DIR --missing --keyspace " + deletion.keyspace + " --at " + point +
-           " with the directory of the archive as DIR.";
+    return str_format(
+        "run quorate restore DIR --missing --keyspace {} --at {} with the directory of the archive "
+        "as DIR.",
+        deletion.keyspace, point);
   };
   // The restore searches the log from this time on, whose timestamps come from other clocks.
   const std::string search =

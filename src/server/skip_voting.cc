@@ -5,6 +5,7 @@
 #include <set>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "server/console/sample.h"
 #include "server/halted_commands.h"
 
@@ -58,7 +59,7 @@ void SkipVoting::end_round(const VoteRound& round) {
     is_decided = is_decided || vote.kind == Vote::Kind::kHasSkipped;
     if (vote.kind == Vote::Kind::kRefuses) {
       objections += objections.empty() ? "node " : "; node ";
-      objections += std::to_string(voter.value()) + " " + vote.reason;
+      objections += str_format("{} {}", voter, vote.reason);
     }
   }
   if (is_decided || objections.empty()) {
@@ -69,7 +70,8 @@ void SkipVoting::end_round(const VoteRound& round) {
     objections = record_status.message();
   }
   node_.replicas().set_halt_reason(
-      round.command.group, "command " + round.command.text() + " is not skipped: " + objections);
+      round.command.group,
+      str_format("command {} is not skipped: {}", round.command.text(), objections));
 }
 
 SkipVoting::Vote SkipVoting::vote_on(const node::CommandId& command) const {

@@ -8,6 +8,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/prng.h"
@@ -25,8 +26,8 @@ constexpr size_t kEndBytes = sizeof(uint8_t) + sizeof(uint64_t);
 constexpr size_t kAnswerBufferBytesMax = 1024 * 1024;
 
 std::string format_too_new_message(uint8_t needed_level, uint8_t supported_level) {
-  return "it needs format level " + std::to_string(needed_level) +
-         ", and this release knows level " + std::to_string(supported_level);
+  return str_format("it needs format level {}, and this release knows level {}", needed_level,
+                    supported_level);
 }
 
 struct SnapshotSection {

@@ -21,6 +21,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/format.h"
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
@@ -62,9 +63,10 @@ inline constexpr uint8_t kBaselineLevel = 1;
 // Returns the error message for a request that uses a new feature before the cluster's upgrade has
 // been finalized. `what` names the request, and `level` is the format level that it needs.
 [[nodiscard]] inline std::string not_finalized_error(std::string_view what, uint8_t level) {
-  return std::string(what) + " needs format level " + std::to_string(level) +
-         ", which is not active yet; upgrade all nodes, then run 'quorate cluster upgrade "
-         "finalize'";
+  return str_format(
+      "{} needs format level {}, which is not active yet; upgrade all nodes, then run 'quorate "
+      "cluster upgrade finalize'",
+      what, level);
 }
 
 // The maximum work of one command, counted in table lookups and cursor steps (Table::work()). It

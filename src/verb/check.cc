@@ -4,6 +4,8 @@
 #include <array>
 #include <string>
 
+#include "base/format.h"
+
 namespace quorate::verb {
 namespace {
 
@@ -124,11 +126,11 @@ bool equals_ignoring_case(std::string_view left, std::string_view right) {
 Status limit_violation_error(std::string_view field, uint64_t value, const Rule& rule,
                              LimitUnit unit) {
   const bool has_size = unit == LimitUnit::kBytes || unit == LimitUnit::kItems;
-  const std::string message_prefix = "'" + std::string(field) + "' must ";
+  const std::string message_prefix = str_format("'{}' must ", field);
   if (has_size) {
     if (value > rule.max) {
       return Status(Code::kTooLarge,
-                    message_prefix + "have at most " + format_amount(rule.max, unit));
+                    str_format("{}have at most {}", message_prefix, format_amount(rule.max, unit)));
     }
     return Status(
         Code::kInvalidArgument,
@@ -143,12 +145,12 @@ Status limit_violation_error(std::string_view field, uint64_t value, const Rule&
   } else if (rule.min == 0 && unit == LimitUnit::kMillis) {
     range = "at most " + format_amount(max, unit);
   } else {
-    range = "from " + format_amount(rule.min, unit) + " to " + format_amount(max, unit);
+    range = str_format("from {} to {}", format_amount(rule.min, unit), format_amount(max, unit));
   }
   if (rule.allows_zero) {
     range += ", or 0";
   }
-  return Status(Code::kInvalidArgument, message_prefix + "be " + range);
+  return Status(Code::kInvalidArgument, str_format("{}be {}", message_prefix, range));
 }
 
 Status explain_violation(ConstValueRef verb) {

@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/mutant.h"
 
 namespace quorate::verb {
@@ -59,10 +60,9 @@ Result<FenceWatermark> check_fence(const Fence& fence, const FenceWatermark& pre
   const bool is_live = !previous.largest_token.none() && previous.expires_at > at;
   if (is_live && fence.token < previous.largest_token && !MUTANT(fences_are_ignored)) {
     return Status(Code::kPreconditionFailed,
-                  "fenced off: the token " + std::to_string(fence.token.value()) +
-                      " of the lock '" + printable_lock_name(fence.lock) + "' is older than " +
-                      std::to_string(previous.largest_token.value()) +
-                      ", which a later holder has already used");
+                  str_format("fenced off: the token {} of the lock '{}' is older than {}, which a "
+                             "later holder has already used",
+                             fence.token, printable_lock_name(fence.lock), previous.largest_token));
   }
   // The end lies a step ahead, so that the whole lifetime is left after a write that keeps it.
   const Duration step = lifetime / kExpiryStepsPerTtl;
@@ -86,12 +86,10 @@ Status FenceTotals::shortage_error(uint64_t used_bytes, std::string_view setting
   if (count == 0 || bytes < used_bytes / kLargeShareDivisor) {
     return error;
   }
-  return error.with_message(
-      "a node is short of memory, and " + std::to_string(count) + " fences use " +
-      std::to_string(bytes / 1024) +
-      " KiB of it; a fence stays until its lifetime ends, so raise maxmemory, and "
-      "shorten the lifetime of new fences with " +
-      std::string(setting));
+  return error.with_message(str_format(
+      "a node is short of memory, and {} fences use {} KiB of it; a fence stays until its lifetime "
+      "ends, so raise maxmemory, and shorten the lifetime of new fences with {}",
+      count, bytes / 1024, setting));
 }
 
 }  // namespace quorate::verb

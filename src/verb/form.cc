@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "verb/form.h"
 
+#include "base/format.h"
+
 namespace quorate::verb {
 
 // ---- arguments ----------------------------------------------------------------------------------
@@ -104,8 +106,8 @@ void RequestFieldReader::read_number(const Field& field, MutableValueRef value) 
   // Detect a number that overflows the field's type. The later validation in check() cannot,
   // because it sees only the truncated value.
   if (target.number() != *number) {
-    source_.record_error(Status(Code::kInvalidArgument,
-                                "'" + std::string(field.name) + "' must be a smaller number"));
+    source_.record_error(
+        Status(Code::kInvalidArgument, str_format("'{}' must be a smaller number", field.name)));
   }
   if (*number == 0 && !field.rule.zero_error.empty()) {
     source_.record_error(Status(Code::kInvalidArgument, std::string(field.rule.zero_error)));
@@ -136,7 +138,7 @@ std::optional<size_t> RequestFieldReader::parse_choice(const Field& field, std::
     choices_text.append(choices_text.empty() ? "" : ", ").append(choice);
   }
   source_.record_error(Status(Code::kInvalidArgument,
-                              "'" + std::string(field.name) + "' must be one of " + choices_text));
+                              str_format("'{}' must be one of {}", field.name, choices_text)));
   return std::nullopt;
 }
 

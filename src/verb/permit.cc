@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "verb/permit.h"
 
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::verb {
 
 Status permission_error(const Caller& caller, std::string_view verb, std::string_view name) {
-  std::string text = (caller.name().empty() ? "this client" : caller.name()) + " may not call " +
-                     std::string(verb);
+  std::string text =
+      str_format("{} may not call {}", caller.name().empty() ? "this client" : caller.name(), verb);
   if (!name.empty() && is_plain_text(name)) {
-    text += " on '" + std::string(name) + "'";
+    text += str_format(" on '{}'", name);
   }
   return Status(Code::kPermissionDenied, std::move(text));
 }

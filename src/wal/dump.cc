@@ -5,6 +5,7 @@
 #include <filesystem>
 #include <fstream>
 
+#include "base/format.h"
 #include "wal/segments.h"
 #include "wal/snapshot_store.h"
 
@@ -105,7 +106,7 @@ class SegmentDumper {
     DumpRecord head = make_record(0, "segment");
     head.number("number", segment_.number).number("bytes", segment_.bytes.size());
     if (segment_.unreadable_bytes > 0) {
-      report_damage(head, std::to_string(segment_.unreadable_bytes) + " bytes cannot be read");
+      report_damage(head, str_format("{} bytes cannot be read", segment_.unreadable_bytes));
     }
     dump_.text += head.to_string();
     uint64_t at = 0;

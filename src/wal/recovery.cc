@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "base/format.h"
 #include "base/mutant.h"
 #include "wal/format.h"
 
@@ -93,9 +94,8 @@ BatchCheckResult check_batch(const SegmentContents& segment, const FoundBatch& b
       const std::string_view bytes = items.payload(record);
       all_single_bit_errors = all_single_bit_errors && bytes.size() == record.bytes &&
                               is_single_bit_error(bytes, record.crc);
-      check.damage_reports.push_back("the payload of entry " +
-                                     std::to_string((item.first + i).value()) + " of group " +
-                                     std::to_string(item.group.value()) + " fails its checksum");
+      check.damage_reports.push_back(str_format(
+          "the payload of entry {} of group {} fails its checksum", (item.first + i), item.group));
     }
   }
   check.lost_items = items.has_lost_items();
@@ -417,8 +417,8 @@ Result<SegmentContents*> Recovery::load(size_t i) {
   RETURN_IF_ERROR(bytes);
   if (bytes->unreadable_bytes > 0) {
     recovered_.had_read_error = true;
-    report_damage("the disk cannot read " + std::to_string(bytes->unreadable_bytes) + " bytes of " +
-                  files_[i].name);
+    report_damage(
+        str_format("the disk cannot read {} bytes of {}", bytes->unreadable_bytes, files_[i].name));
   }
   file_ = std::move(file).value();
   loaded_segment_ = std::move(bytes).value();
@@ -527,7 +527,7 @@ void Recovery::drop_freed_segments() {
   // that case here.
   if (!files_.empty() && files_.front().number > recovered_.oldest_segment &&
       recovered_.first_needed_batch == 0) {
-    report_damage("segment " + std::to_string(recovered_.oldest_segment) + " is missing");
+    report_damage(str_format("segment {} is missing", recovered_.oldest_segment));
     recovered_.may_have_lost_groups = true;
   }
 }
@@ -594,16 +594,16 @@ Status Recovery::replay_segment(size_t i) {
     }
     if (found->header.number > expected_batch_) {
       if (expected_batch_ > durable_batch_) {
-        truncate_log_at(
-            i, "batch " + std::to_string(expected_batch_) + " was never synced and is incomplete");
+        truncate_log_at(i,
+                        str_format("batch {} was never synced and is incomplete", expected_batch_));
         break;
       }
       record_lost_batches(found->header.number - 1, files_[i].name);
       segment.batch_layouts.resize(expected_batch_ - segment.first_batch);
     }
     if (!recover_batch(loaded_segment_, *found, segment)) {
-      truncate_log_at(
-          i, "batch " + std::to_string(expected_batch_) + " was never synced and is incomplete");
+      truncate_log_at(i,
+                      str_format("batch {} was never synced and is incomplete", expected_batch_));
     }
   }
   // A crash never shortens a file whose size was synced. So a file that is shorter than its headers
@@ -618,8 +618,7 @@ Status Recovery::replay_segment(size_t i) {
     if (expected_batch_ <= durable_batch_) {
       record_lost_batches(next_segment_first_batch - 1, files_[i].name);
     } else {
-      truncate_log_at(
-          i, "batch " + std::to_string(expected_batch_) + " was never synced and is missing");
+      truncate_log_at(i, str_format("batch {} was never synced and is missing", expected_batch_));
     }
   }
   segment.file = std::move(file_);
@@ -632,7 +631,7 @@ Status Recovery::replay_segment(size_t i) {
 bool Recovery::recover_batch(const SegmentContents& contents, const FoundBatch& batch,
                              Segment& segment) {
   const BatchCheckResult check = check_batch(contents, batch);
-  const std::string name = "batch " + std::to_string(batch.header.number);
+  const std::string name = str_format("batch {}", batch.header.number);
   bool synced = batch.header.number <= durable_batch_;
   if (MUTANT(cut_damaged_synced_record)) {
     synced = false;
@@ -666,8 +665,8 @@ bool Recovery::recover_batch(const SegmentContents& contents, const FoundBatch& 
 
 // Records that the batches from expected_batch_ through `last` were synced but cannot be read.
 void Recovery::record_lost_batches(uint64_t last, const std::string& location) {
-  report_damage("batches " + std::to_string(expected_batch_) + " to " + std::to_string(last) +
-                " cannot be read in " + location);
+  report_damage(
+      str_format("batches {} to {} cannot be read in {}", expected_batch_, last, location));
   replayer_.on_batches_lost(expected_batch_);
   recovered_.may_have_lost_groups = true;
   expected_batch_ = last + 1;

@@ -14,6 +14,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/crc.h"
+#include "base/format.h"
 #include "base/lifetime.h"
 #include "base/limits.h"
 #include "base/mutant.h"
@@ -191,7 +192,7 @@ Status FileSnapshotStore::load() {
     if (info.ok() && name_of(*info) == name) {
       found[info->group].push_back(*info);
     } else {
-      messages_.push_back("the head of " + name + " cannot be read");
+      messages_.push_back(str_format("the head of {} cannot be read", name));
     }
   }
   RETURN_IF_ERROR(load_complete(found));
@@ -515,7 +516,7 @@ constexpr uint32_t kSnapshotVersion = 1;
 constexpr uint64_t kBlocksPerRead = 16;
 
 Status corruption_error(const char* part_name) {
-  return {Code::kCorrupted, std::string("a snapshot's ") + part_name + " cannot be read"};
+  return {Code::kCorrupted, str_format("a snapshot's {} cannot be read", part_name)};
 }
 
 // The block's number is part of its checksum, so an intact block at the wrong offset is rejected.
@@ -642,8 +643,9 @@ Result<SnapshotInfo> read_snapshot_head(env::File& file) {
   // version.
   if (version != kSnapshotVersion) {
     return Status{Code::kPreconditionFailed,
-                  "a snapshot has version " + std::to_string(version) +
-                      ", which this release does not know: start the release that wrote it"};
+                  str_format("a snapshot has version {}, which this release does not know: start "
+                             "the release that wrote it",
+                             version)};
   }
   return info;
 }

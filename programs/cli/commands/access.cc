@@ -7,6 +7,7 @@
 #include <ctime>
 
 #include "base/caller.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "meta/grant_parser.h"
 #include "programs/cli/commands.h"
@@ -78,7 +79,7 @@ std::string format_grant(const json::object& grant) {
     out += " in " + scope;
   }
   if (!prefix.empty()) {
-    out += " under '" + prefix + "'";
+    out += str_format(" under '{}'", prefix);
   }
   for (const json::value& category : get_list(grant, "deny")) {
     out += ", denied: " + json::serialize(category);
@@ -111,7 +112,7 @@ Result<json::array> fetch_principals(CommandContext& context, std::string_view k
   while (true) {
     client::HttpRequest request;
     request.target =
-        "/access/" + std::string(kind) + (after.empty() ? "" : "?after=" + percent_encode(after));
+        str_format("/access/{}{}", kind, after.empty() ? "" : "?after=" + percent_encode(after));
     const Result<HttpResponse> response = context.call(request);
     RETURN_IF_ERROR(response);
     const json::object page = response_object(response);
@@ -151,7 +152,7 @@ ExitCode remove_principal(CommandContext& context, std::string_view kind) {
   client::HttpRequest request;
   const std::string& name = context.arguments().words[0];
   request.method = "DELETE";
-  request.target = "/access/" + std::string(kind) + "/" + percent_encode(name);
+  request.target = str_format("/access/{}/{}", kind, percent_encode(name));
   return print_result(context, context.write(request), "removed " + name);
 }
 
@@ -182,7 +183,7 @@ Status check_user_is_new(CommandContext& context, const std::string& name) {
   };
   if (std::ranges::any_of(*users, has_name)) {
     return Status(Code::kAlreadyExists,
-                  "the user '" + name + "' exists; to replace its grants, add --replace");
+                  str_format("the user '{}' exists; to replace its grants, add --replace", name));
   }
   return Status::success();
 }

@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "programs/cli/commands/kv.h"
@@ -57,7 +58,7 @@ ExitCode get_cached_values(CommandContext& context) {
                         [&escape](const cache::EntryList::ClientForm& found) {
                           std::string lines;
                           for (const cache::Entry& entry : found.entries) {
-                            lines += escape(entry.key) + "\t" + escape(entry.value) + "\n";
+                            lines += str_format("{}\t{}\n", escape(entry.key), escape(entry.value));
                           }
                           return lines;
                         });
@@ -77,7 +78,7 @@ ExitCode load(CommandContext& context) {
       const ExitCode exit =
           print_response(context, answer, [&context](const cache::LoadResult& loaded) {
             return loaded.load_token.none() ? format_value(context, loaded.value)
-                                            : std::to_string(loaded.load_token.value()) + "\n";
+                                            : str_format("{}\n", loaded.load_token);
           });
       if (answer.ok() && !answer->load_token.none()) {
         return ExitCode::kRefused;
@@ -126,7 +127,7 @@ ExitCode put(CommandContext& context) {
     std::snprintf(encoded, sizeof(encoded), "%%%02X", static_cast<unsigned char>(key[0]));
     key.replace(0, 1, encoded);
   }
-  UrlBuilder url("/v1/caches/" + percent_encode(words[0]) + "/" + key);
+  UrlBuilder url(str_format("/v1/caches/{}/{}", percent_encode(words[0]), key));
   url.add_flag(context.arguments(), "--ttl", "ttl");
   return print_response(
       context, context.write({.method = "PUT", .target = url.text(), .body = std::move(*value)}),
@@ -159,7 +160,7 @@ ExitCode put_many(CommandContext& context) {
     verb.items.push_back({words[at], words[at + 1]});
   }
   return print_response(context, call_verb(context, verb), [](const cache::CountResult& stored) {
-    return "stored " + std::to_string(stored.count) + "\n";
+    return str_format("stored {}\n", stored.count);
   });
 }
 
@@ -176,14 +177,14 @@ std::string describe_backing(const cache::RegionInfo& region) {
   }
   return text + (delay == Duration()
                      ? "\n"
-                     : ", where they are saved after " + format_duration(delay) + "\n");
+                     : str_format(", where they are saved after {}\n", format_duration(delay)));
 }
 
 std::string format_hit_rate(uint64_t hits, uint64_t misses) {
   if (hits + misses == 0) {
     return "-";
   }
-  return std::to_string(hits * 100 / (hits + misses)) + " %";
+  return str_format("{} %", hits * 100 / (hits + misses));
 }
 
 void add_counts(std::initializer_list<uint64_t> counts, std::vector<std::string>& row) {
@@ -196,13 +197,12 @@ std::string describe_region(const cache::RegionInfo& region) {
   std::string text =
       region.configured ? "" : "this keyspace has no cache settings; these are the defaults\n";
   text += describe_backing(region);
-  text += "each node keeps at most " + std::to_string(region.entries_max) + " values and " +
-          std::to_string(region.bytes_max) + " bytes, evicted by " + enum_name(region.eviction) +
-          "\n";
+  text += str_format("each node keeps at most {} values and {} bytes, evicted by {}\n",
+                     region.entries_max, region.bytes_max, enum_name(region.eviction));
   if (region.ttl == Duration()) {
     text += "by default, values never expire\n";
   } else {
-    text += "by default, values are valid for " + format_duration(region.ttl) + "\n";
+    text += str_format("by default, values are valid for {}\n", format_duration(region.ttl));
   }
   std::vector<std::vector<std::string>> rows = {{"NODE", "VALUES", "M", "E", "S", "I", "BYTES",
                                                  "HITS", "MISSES", "HIT RATE", "EVICTED",

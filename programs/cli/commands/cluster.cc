@@ -9,6 +9,7 @@
 #include <map>
 #include <sstream>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/cli/commands.h"
 #include "programs/cli/commands/kv.h"
@@ -103,17 +104,19 @@ std::string summary(const json::object& status) {
     }
   }
   const std::string ready = get_text(status, "ready");
-  std::string text = "cluster " + get_text(status, "cluster") + ": " + pluralize(members, "node") +
-                     ", " + std::to_string(groups_with_leader) + " of " +
-                     std::to_string(groups.size()) + " groups have a leader";
-  text += ", " +
-          (voters_min < replication_factor ? std::to_string(voters_min) + " of " : std::string()) +
-          pluralize(replication_factor, "replica") + " each\n";
-  text += "node " + get_text(status, "node") + " (" + get_text(status, "version") + ", up " +
-          format_duration(get_number(status, "uptime_seconds") * 1'000) + ") is " +
-          (ready == "yes" ? "ready" : "NOT READY: " + get_text(status, "ready_why")) +
-          "; replicas of the groups that it leads are at most " + std::to_string(lag) +
-          " entries behind\n";
+  std::string text =
+      str_format("cluster {}: {}, {} of {} groups have a leader", get_text(status, "cluster"),
+                 pluralize(members, "node"), groups_with_leader, groups.size());
+  text +=
+      str_format(", {}{} each\n",
+                 voters_min < replication_factor ? str_format("{} of ", voters_min) : std::string(),
+                 pluralize(replication_factor, "replica"));
+  text += str_format(
+      "node {} ({}, up {}) is {}; replicas of the groups that it leads are at most {} entries "
+      "behind\n",
+      get_text(status, "node"), get_text(status, "version"),
+      format_duration(get_number(status, "uptime_seconds") * 1'000),
+      ready == "yes" ? "ready" : "NOT READY: " + get_text(status, "ready_why"), lag);
   // A halted group has no leader although its nodes are up. Its own message names the remedy.
   const auto reports_halt = [](const json::object& node) {
     return get_text(node, "ready_why").contains(" is halted ");
@@ -129,8 +132,10 @@ std::string summary(const json::object& status) {
         "docs/operations/failures.md.\n";
   }
   if (const uint64_t damage_count = get_number(status, "start_damages"); damage_count > 0) {
-    text += "at startup, this node found " + std::to_string(damage_count) +
-            " corrupted sections in its log and snapshots: check its disk\n";
+    text += str_format(
+        "at startup, this node found {} corrupted sections in its log and snapshots: check its "
+        "disk\n",
+        damage_count);
   }
   return text;
 }
@@ -140,7 +145,7 @@ std::string round_trip_of(const json::object& node) {
   if (!node.contains("round_trip_us") || get_text(node, "alive") == "no") {
     return "-";
   }
-  return std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " ms";
+  return str_format("{}.{} ms", tenths / 10, tenths % 10);
 }
 
 std::string upgrade_note(const json::object& status) {
@@ -153,7 +158,8 @@ std::string upgrade_note(const json::object& status) {
            "configuration,\n"
            "which may include removed nodes and omit added ones. Ask a node that has its data.\n";
   }
-  const std::string text = "format level " + get_text(status, "format_level") + " is active";
+  const std::string text =
+      str_format("format level {} is active", get_text(status, "format_level"));
   if (state == "in_progress") {
     return text + "; an upgrade is in progress, and any node can still be downgraded\n";
   }
@@ -168,8 +174,7 @@ std::string pin_note(const json::object& group) {
   if (pinned == 0) {
     return "";
   }
-  std::string text =
-      "group " + get_text(group, "id") + " is pinned to node " + std::to_string(pinned);
+  std::string text = str_format("group {} is pinned to node {}", get_text(group, "id"), pinned);
   if (get_flag(group, "pin_lost")) {
     text += ", but the pin does not hold: the replica has moved. Pin the group to a voter";
   } else if (pinned != get_number(group, "leader")) {
@@ -194,7 +199,7 @@ std::string layout_notes(const json::object& status) {
     text += redundancy + "\n";
   }
   for (const json::value& warning : get_list(status, "warnings")) {
-    text += "WARNING: " + unquoted_text(warning) + "\n";
+    text += str_format("WARNING: {}\n", unquoted_text(warning));
   }
   return text;
 }
@@ -209,13 +214,14 @@ std::string nodes_table(const json::object& status) {
       continue;  // a removed node stays in the list only so that the cluster can reject it
     }
     if (get_text(node, "ready") == "no" && get_number(node, "id") != get_number(status, "node")) {
-      reasons +=
-          "node " + get_text(node, "id") + " is not ready: " + get_text(node, "ready_why") + "\n";
+      reasons += str_format("node {} is not ready: {}\n", get_text(node, "id"),
+                            get_text(node, "ready_why"));
     }
     if (get_text(node, "evicted") == "yes") {
-      reasons += "node " + get_text(node, "id") +
-                 " was down too long, so its replicas move to other nodes; remove it if it will "
-                 "not return\n";
+      reasons += str_format(
+          "node {} was down too long, so its replicas move to other nodes; remove it if it will "
+          "not return\n",
+          get_text(node, "id"));
     }
     const bool leads_meta_group = get_number(node, "id") == get_number(status, "leader");
     rows.push_back({get_text(node, "id") + (leads_meta_group ? "*" : ""), get_text(node, "state"),
@@ -225,7 +231,8 @@ std::string nodes_table(const json::object& status) {
                     round_trip_of(node), get_text(node, "version"),
                     get_text(node, "format_level")});
   }
-  return table(rows) + "(* leads the meta group, which manages the cluster)\n" + reasons;
+  return str_format("{}(* leads the meta group, which manages the cluster)\n{}", table(rows),
+                    reasons);
 }
 
 // Returns the keyspaces of each group, with their sizes there. This node's copy of the catalogue is
@@ -240,7 +247,7 @@ std::map<uint64_t, std::string> keyspaces_by_group(CommandContext& context) {
       std::string& text = texts[get_number(partition, "group")];
       text += (text.empty() ? "" : ", ") + get_text(keyspace, "name");
       if (partition.contains("bytes")) {
-        text += " (" + format_size(get_number(partition, "bytes")) + ")";
+        text += str_format(" ({})", format_size(get_number(partition, "bytes")));
       }
     }
   };
@@ -261,13 +268,13 @@ std::string groups_table(CommandContext& context, const json::object& status) {
     const bool is_meta_group = get_number(group, "id") == 0;
     rows.push_back({get_text(group, "id"),
                     is_meta_group ? "meta"
-                                  : get_text(group, "slot_begin") + "-" +
-                                        std::to_string(get_number(group, "slot_end") - 1),
+                                  : str_format("{}-{}", get_text(group, "slot_begin"),
+                                               get_number(group, "slot_end") - 1),
                     get_text(group, "leader"), get_text(group, "term"),
                     format_numbers(group, "voters"), format_numbers(group, "learners"),
                     get_text(group, "role"), get_text(group, "commit"), get_text(group, "applied"),
                     group.contains("memory_bytes")
-                        ? std::to_string(get_number(group, "memory_bytes") / 1024) + " KiB"
+                        ? str_format("{} KiB", get_number(group, "memory_bytes") / 1024)
                         : "-",
                     group.contains("leader_uptime_seconds")
                         ? format_duration(get_number(group, "leader_uptime_seconds") * 1'000)
@@ -297,8 +304,8 @@ ExitCode show_cluster_status(CommandContext& context) {
   if (context.json()) {
     context.print(response->body);
   } else {
-    context.print(summary(status) + upgrade_note(status) + layout_notes(status) + "\n" +
-                  nodes_table(status));
+    context.print(str_format("{}{}{}\n{}", summary(status), upgrade_note(status),
+                             layout_notes(status), nodes_table(status)));
     context.print(context.arguments().has("--groups") ? "\n" + groups_table(context, status) : "");
   }
   return all_groups_have_leaders(status) ? ExitCode::kDone : ExitCode::kUnavailable;
@@ -324,9 +331,10 @@ ExitCode events(CommandContext& context) {
     std::reverse(list.begin(), list.end());
     std::string text;
     for (const json::object& event : list) {
-      text += format_local_time(get_number(event, "at_ms")) + "  " + get_text(event, "title");
+      text += str_format("{}  {}", format_local_time(get_number(event, "at_ms")),
+                         get_text(event, "title"));
       const std::string detail = get_text(event, "detail");
-      text += (detail == "-" ? "" : " (" + detail + ")") + "\n";
+      text += (detail == "-" ? "" : str_format(" ({})", detail)) + "\n";
     }
     return text;
   });
@@ -346,11 +354,11 @@ ExitCode send_change(CommandContext& context, client::HttpRequest request,
     const uint64_t leaders = get_number(changed, "leaders_to_move");
     std::string text = success_text;
     if (get_number(changed, "node") != 0) {
-      text += " (node " + get_text(changed, "node") + ")";
+      text += str_format(" (node {})", get_text(changed, "node"));
     }
     if (replicas + leaders > 0) {
-      text += "; " + pluralize(replicas, "replica") + " and " + pluralize(leaders, "leader") +
-              " will move: see 'quorate cluster status --groups'";
+      text += str_format("; {} and {} will move: see 'quorate cluster status --groups'",
+                         pluralize(replicas, "replica"), pluralize(leaders, "leader"));
     }
     return text + "\n";
   });
@@ -361,7 +369,7 @@ Result<uint64_t> parse_number_argument(const std::string& word) {
   uint64_t number = 0;
   const auto [end, error] = std::from_chars(word.data(), word.data() + word.size(), number);
   if (error != std::errc() || end != word.data() + word.size()) {
-    return Status(Code::kInvalidArgument, "'" + word + "' is not a number");
+    return Status(Code::kInvalidArgument, str_format("'{}' is not a number", word));
   }
   return number;
 }
@@ -392,8 +400,8 @@ ExitCode remove(CommandContext& context) {
   }
   return send_change(context,
                      {.method = "DELETE",
-                      .target = "/cluster/nodes/" + std::to_string(*node) +
-                                (arguments.has("--force") ? "?force=true" : "")},
+                      .target = str_format("/cluster/nodes/{}{}", *node,
+                                           arguments.has("--force") ? "?force=true" : "")},
                      arguments.has("--force") ? "removed" : "draining");
 }
 
@@ -406,7 +414,7 @@ ExitCode replace(CommandContext& context) {
   const json::object body = {{"with", *target}};
   return send_change(context,
                      {.method = "POST",
-                      .target = "/cluster/nodes/" + std::to_string(*source) + "/replace",
+                      .target = str_format("/cluster/nodes/{}/replace", *source),
                       .body = json::serialize(body)},
                      "replacing");
 }
@@ -459,7 +467,8 @@ ExitCode upgrade(CommandContext& context) {
   const Result<HttpResponse> response =
       context.call({.method = "POST", .target = "/cluster/upgrade/finalize", .idempotent = true});
   return print_response(context, response, [](const json::object& response_json) {
-    return "finalized: format level " + get_text(response_json, "format_level") + " is active\n";
+    return str_format("finalized: format level {} is active\n",
+                      get_text(response_json, "format_level"));
   });
 }
 

@@ -4,6 +4,7 @@
 #include <boost/json/array.hpp>
 #include <boost/json/serialize.hpp>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "base/text.h"
 #include "programs/cli/commands.h"
@@ -47,14 +48,15 @@ std::string quota_text(const json::object& keyspace, std::string_view name) {
   if (quota == 0) {
     return "no quota";
   }
-  return "at most " + std::to_string(quota);
+  return str_format("at most {}", quota);
 }
 
 std::string describe_keyspace(const json::object& keyspace) {
   const uint64_t partitions = get_number(keyspace, "partitions");
-  std::string text = get_bytes(keyspace, "name") + ": " + get_bytes(keyspace, "state") + ", " +
-                     (partitions == 0 ? "partitions: set by cluster.partitions"
-                                      : pluralize(partitions, "partition"));
+  std::string text =
+      str_format("{}: {}, {}", get_bytes(keyspace, "name"), get_bytes(keyspace, "state"),
+                 partitions == 0 ? "partitions: set by cluster.partitions"
+                                 : pluralize(partitions, "partition"));
   if (get_flag(keyspace, "volatile")) {
     text += ", volatile";
   }
@@ -67,15 +69,15 @@ std::string describe_keyspace(const json::object& keyspace) {
   if (compress_above == 0) {
     text += "; values: not compressed";
   } else {
-    text += "; values: compressed from " + std::to_string(compress_above) + " bytes on";
+    text += str_format("; values: compressed from {} bytes on", compress_above);
   }
   if (keyspace.contains("keys")) {
     const uint64_t bytes = get_number(keyspace, "bytes");
     const uint64_t saved_bytes = get_number(keyspace, "saved_bytes");
-    text += "; holds " + pluralize(get_number(keyspace, "keys"), "key") + ", " +
-            pluralize(bytes, "byte");
+    text += str_format("; holds {}, {}", pluralize(get_number(keyspace, "keys"), "key"),
+                       pluralize(bytes, "byte"));
     if (saved_bytes != 0) {
-      text += " kept in " + std::to_string(bytes - saved_bytes);
+      text += str_format(" kept in {}", bytes - saved_bytes);
     }
   }
   return text + "\n";

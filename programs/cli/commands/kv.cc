@@ -7,6 +7,7 @@
 #include <boost/json/serialize.hpp>
 #include <deque>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "kv/verbs/json_field.h"
@@ -318,7 +319,7 @@ std::string to_json_scalar(const std::string& word) {
 std::string serialize_fields(const json::object& fields) {
   std::string members;
   for (const auto& [name, field] : fields) {
-    members += (members.empty() ? "\"" : ",\"") + std::string(name) + "\":";
+    members += str_format("{}{}\":", members.empty() ? "\"" : ",\"", name);
     if (kv::is_scalar_field(name)) {
       members += std::string(field.get_string());
     } else {

@@ -7,6 +7,7 @@
 #include <string>
 #include <utility>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "clients/http/json_bytes.h"
@@ -35,7 +36,7 @@ template <class V>
   if (item.type.empty()) {
     return std::string(item.value);
   }
-  return "(" + std::string(item.type) + " of " + std::to_string(item.count) + ")";
+  return str_format("({} of {})", item.type, item.count);
 }
 
 namespace json = boost::json;
@@ -61,13 +62,13 @@ std::string describe_expiry(const DecodedResponse<T>& answer) {
 
 std::string describe_item(const DecodedResponse<kv::ResponseItem>& item,
                           const HttpResponse& response) {
-  return value_or_type(item) + "\nversion " + std::to_string(item.version) + ", created at " +
-         std::to_string(item.created.value()) + ", modified at " +
-         std::to_string(item.modified.value()) + ", " + describe_expiry(item) + "\nfrom node " +
-         std::string(response.header("Quorate-Node").value_or("?")) + ", group " +
-         std::string(response.header("Quorate-Group").value_or("?")) + ", index " +
-         std::string(response.header("Quorate-Index").value_or("?")) + ", stale by " +
-         std::string(response.header("Quorate-Staleness-Ms").value_or("?")) + " ms\n";
+  return str_format(
+      "{}\nversion {}, created at {}, modified at {}, {}\nfrom node {}, group {}, index {}, stale "
+      "by {} ms\n",
+      value_or_type(item), item.version, item.created, item.modified, describe_expiry(item),
+      response.header("Quorate-Node").value_or("?"), response.header("Quorate-Group").value_or("?"),
+      response.header("Quorate-Index").value_or("?"),
+      response.header("Quorate-Staleness-Ms").value_or("?"));
 }
 
 // Formats an element of a collection: its "id", "field", "value" and "score", where present. Each
@@ -116,7 +117,7 @@ ExitCode increment(CommandContext& context, bool is_decrement) {
   const std::string text = arguments.words.size() > 1 ? arguments.words[1] : "1";
   int64_t delta = 0;
   if (!parse_whole_number(text, delta) || (is_decrement && delta == INT64_MIN)) {
-    return context.usage_error("'" + text + "' is not a whole number");
+    return context.usage_error(str_format("'{}' is not a whole number", text));
   }
   // Reading the fields cannot fail: --ttl is passed on as text, and the server checks it.
   json::object fields = fields_from_arguments(context, verb).value();
@@ -130,10 +131,11 @@ ExitCode touch(CommandContext& context, const Result<json::object>& fields) {
   if (!fields.ok()) {
     return context.usage_error(fields.status().message());
   }
-  return print_response(
-      context, call_kv_verb<kv::Touch>(context, *fields), [](const auto& touched) {
-        return (touched.count == 0 ? "unchanged, " : "ok, ") + describe_expiry(touched) + "\n";
-      });
+  return print_response(context, call_kv_verb<kv::Touch>(context, *fields),
+                        [](const auto& touched) {
+                          return str_format("{}{}\n", touched.count == 0 ? "unchanged, " : "ok, ",
+                                            describe_expiry(touched));
+                        });
 }
 
 Result<DecodedResponse<kv::ResponseItem>> decode_item(const Result<HttpResponse>& response) {
@@ -213,9 +215,9 @@ ExitCode kv_rate_limit(CommandContext& context) {
   const auto answer = call_kv_verb<kv::RateLimit>(context, *fields);
   const ExitCode exit_code = print_response(context, answer, [](const kv::RateLimitResult& result) {
     if (result.allowed) {
-      return "allowed, " + std::to_string(result.tokens_left) + " left\n";
+      return str_format("allowed, {} left\n", result.tokens_left);
     }
-    return "refused, try again in " + format_duration(result.retry_after) + "\n";
+    return str_format("refused, try again in {}\n", format_duration(result.retry_after));
   });
   if (answer.ok() && !answer->allowed) {
     return ExitCode::kRefused;
@@ -245,8 +247,7 @@ Result<json::array> parse_item_lines(std::string_view text) {
     }
     Result<json::object> item = client::parse_user_object(part);
     if (!item.ok()) {
-      return item.status().with_message("line " + std::to_string(line) + " " +
-                                        item.status().message());
+      return item.status().with_message(str_format("line {} {}", line, item.status().message()));
     }
     items.push_back(std::move(*item));
   }
@@ -272,7 +273,7 @@ Result<json::array> items_to_put(CommandContext& context) {
   for (const std::string& word : arguments.words) {
     const size_t equals = word.find('=');
     if (equals == std::string::npos) {
-      return Status(Code::kInvalidArgument, "'" + word + "' is not KEY=VALUE");
+      return Status(Code::kInvalidArgument, str_format("'{}' is not KEY=VALUE", word));
     }
     json::object item;
     put_bytes(item, "key", std::string_view(word).substr(0, equals));
@@ -295,7 +296,8 @@ std::string format_item(CommandContext& context, const kv::ResponseItem& item, b
   const auto text = [&context](const std::string& bytes) {
     return context.io().out_is_terminal ? escape_for_terminal(bytes) : bytes;
   };
-  return text(std::string(item.key)) + (keys_only ? "" : "\t" + text(value_or_type(item))) + "\n";
+  return str_format("{}{}\n", text(std::string(item.key)),
+                    keys_only ? "" : "\t" + text(value_or_type(item)));
 }
 
 auto get_many(CommandContext& context, bool keys_only) {
@@ -363,13 +365,11 @@ ExitCode print_count(CommandContext& context, const verb::Verb& verb, uint64_t c
 }
 
 std::string index_line(const kv::IndexesResponse::Index& index) {
-  return std::string(index.name) + " on " + std::string(index.path) +
-         (index.unique ? ", unique: " : ": ") + enum_name(index.stage) + ", " +
-         std::to_string(index.entries) + " entries" +
-         (index.conflicting_key.empty()
-              ? ""
-              : "; duplicate or oversized value in key " + std::string(index.conflicting_key)) +
-         "\n";
+  return str_format("{} on {}{}{}, {} entries{}\n", index.name, index.path,
+                    index.unique ? ", unique: " : ": ", enum_name(index.stage), index.entries,
+                    index.conflicting_key.empty() ? ""
+                                                  : "; duplicate or oversized value in key " +
+                                                        std::string(index.conflicting_key));
 }
 
 }  // namespace
@@ -400,8 +400,9 @@ ExitCode kv_put_many(CommandContext& context) {
     // --if-all-absent only works within one request. With several, an earlier request could store
     // its keys before a later one is refused.
     if (is_conditional && end < items->size()) {
-      return context.usage_error("--if-all-absent: only the first " + std::to_string(end) + " of " +
-                                 std::to_string(items->size()) + " items fit into one request");
+      return context.usage_error(
+          str_format("--if-all-absent: only the first {} of {} items fit into one request", end,
+                     items->size()));
     }
     begin = end;
     const Result<HttpResponse> response =
@@ -504,9 +505,9 @@ constexpr Duration kWatchIdleTimeout = Duration::seconds(15);
 
 std::string describe_txn_results(const json::object& body, bool conditions_held) {
   std::string text = conditions_held ? "then" : "else";
-  text += ", revision " + std::to_string(get_number(body, "revision")) + "\n";
+  text += str_format(", revision {}\n", get_number(body, "revision"));
   for (const json::value& answer : get_list(body, "answers")) {
-    text += "  " + json::serialize(answer) + "\n";
+    text += str_format("  {}\n", json::serialize(answer));
   }
   return text;
 }
@@ -568,14 +569,14 @@ class WatchPrinter {
   }
 
   static std::string describe(const std::string& type, const json::object& event) {
-    std::string text = type + "\t" + get_bytes(event, "key");
+    std::string text = str_format("{}\t{}", type, get_bytes(event, "key"));
     if (event.contains("value_omitted")) {
       return text + "\t(value omitted)\n";
     }
     const std::string value = value_or_type({.value = get_bytes(event, "value"),
                                              .type = get_bytes(event, "key_type"),
                                              .count = get_number(event, "count")});
-    return text + (type == "put" ? "\t" + value : "") + "\n";
+    return str_format("{}{}\n", text, type == "put" ? "\t" + value : "");
   }
 
   CommandContext& context_;

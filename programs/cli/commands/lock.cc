@@ -12,6 +12,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "clients/http/lease_clock.h"
 #include "programs/cli/commands.h"
@@ -141,8 +142,9 @@ ExitCode lock_main(const std::vector<std::string>& words, ConsoleIo& io) {
   const bool has_command = std::find(words.begin(), words.end(), "--") != words.end();
   // In 0.3.0, "lock list -- X" ran X, and "lock ls -- X" listed locks. Neither may do the other.
   if (has_command && (words[0] == "list" || words[0] == "ls")) {
-    io.error("quorate: use 'quorate lock list PREFIX', or 'quorate lock run " + words[0] +
-             " -- COMMAND'\n");
+    io.error(
+        str_format("quorate: use 'quorate lock list PREFIX', or 'quorate lock run {} -- COMMAND'\n",
+                   words[0]));
     return ExitCode::kUsage;
   }
   if (!words.empty() && has_command && (words[0] != "run") && !is_command(words[0])) {
@@ -154,9 +156,9 @@ ExitCode lock_main(const std::vector<std::string>& words, ConsoleIo& io) {
   const bool may_be_lock_name = !full_words.empty() && !full_words[0].starts_with('-') &&
                                 full_words[0] != "run" && has_command == is_command(full_words[0]);
   if (exit == ExitCode::kUsage && may_be_lock_name) {
-    io.error("To run a command under the lock '" + full_words[0] + "': quorate lock " +
-             (has_command || full_words[0] == "ls" ? "run " : "") + full_words[0] +
-             " -- COMMAND\n");
+    io.error(str_format("To run a command under the lock '{}': quorate lock {}{} -- COMMAND\n",
+                        full_words[0], has_command || full_words[0] == "ls" ? "run " : "",
+                        full_words[0]));
   }
   return exit;
 }
@@ -199,7 +201,7 @@ ExitCode change_mode(CommandContext& context) {
     return report_acquire_failure(context, answer.status(), Names(arguments.words).first(1));
   }
   return print_response(context, answer, [](const lock::AcquireResult& acquired) {
-    return "token " + std::to_string(acquired.token.value()) + "\n";
+    return str_format("token {}\n", acquired.token);
   });
 }
 
@@ -210,8 +212,8 @@ std::string new_owner_name() {
   if (gethostname(host.data(), host.size() - 1) != 0) {
     host[0] = '\0';
   }
-  return std::string(host.data()).substr(0, 128) + ":" + std::to_string(getpid()) + ":" +
-         client::new_idempotency_key().substr(0, 8);
+  return str_format("{}:{}:{}", std::string(host.data()).substr(0, 128), getpid(),
+                    client::new_idempotency_key().substr(0, 8));
 }
 
 ExitCode report_acquire_failure(CommandContext& context, const Status& status, Names names) {
@@ -221,8 +223,9 @@ ExitCode report_acquire_failure(CommandContext& context, const Status& status, N
   for (const std::string& name : is_busy ? names : Names()) {
     const std::string holders = describe_holders(context, name);
     if (!holders.empty()) {
-      text += "; " + (names.size() == 1 ? std::string() : escape_for_terminal(name) + " is ") +
-              "held by " + holders;
+      text += str_format("; {}held by {}",
+                         names.size() == 1 ? std::string() : escape_for_terminal(name) + " is ",
+                         holders);
     }
   }
   const ExitCode exit = context.fail(status.with_message(std::move(text)));
@@ -270,7 +273,7 @@ ExitCode lock_acquire(CommandContext& context) {
     return report_acquire_failure(context, answer.status(), arguments.words);
   }
   return print_response(context, answer, [&](const lock::AcquireResult& acquired) {
-    return "token " + std::to_string(acquired.token.value()) + "\towner " + owner + "\n";
+    return str_format("token {}\towner {}\n", acquired.token, owner);
   });
 }
 
@@ -298,7 +301,7 @@ ExitCode lock_release(CommandContext& context) {
                           if (remaining == 0) {
                             return std::string("released\n");
                           }
-                          return "still held " + pluralize(remaining, "time") + "\n";
+                          return str_format("still held {}\n", pluralize(remaining, "time"));
                         });
 }
 
@@ -317,13 +320,13 @@ std::string mode_of(const lock::LockSummary& lock) {
   if (lock.limit == 0) {
     return enum_name(lock.mode);
   }
-  return std::to_string(lock.used_permits) + "/" + std::to_string(lock.limit);
+  return str_format("{}/{}", lock.used_permits, lock.limit);
 }
 
 std::string holder_of(const lock::LockSummary& lock) {
   std::string others;
   if (lock.holders > 1) {
-    others = " +" + std::to_string(lock.holders - 1);
+    others = str_format(" +{}", lock.holders - 1);
   }
   if (lock.holders == 0) {
     return "-";
@@ -336,8 +339,7 @@ std::string format_time_span(Duration duration) {
   if (duration >= Duration::seconds(60)) {
     return format_duration(static_cast<uint64_t>(duration.millis()));
   }
-  return std::to_string(duration.millis() / 1'000) + "." +
-         std::to_string(duration.millis() % 1'000 / 100) + " s";
+  return str_format("{}.{} s", duration.millis() / 1'000, duration.millis() % 1'000 / 100);
 }
 
 // Returns the time since `stamp` by the local clock, which may be slightly behind the cluster's.
@@ -349,21 +351,22 @@ Duration time_since(Stamp stamp) {
 
 std::string describe_details(const std::string& name,
                              const DecodedResponse<lock::LockDetails>& lock) {
-  std::string text = escape_for_terminal(name) + ": " + pluralize(lock.holder_count, "holder") +
-                     ", " + pluralize(lock.waiter_count, "waiter");
+  std::string text =
+      str_format("{}: {}, {}", escape_for_terminal(name), pluralize(lock.holder_count, "holder"),
+                 pluralize(lock.waiter_count, "waiter"));
   if (lock.limit != 0) {
-    text +=
-        ", " + std::to_string(lock.used_permits) + " of " + std::to_string(lock.limit) + " permits";
+    text += str_format(", {} of {} permits", lock.used_permits, lock.limit);
   }
   text += "\n";
   for (const lock::Holder& holder : lock.holders) {
-    text += "  holds  " + enum_name(holder.mode) + "  " + escape_for_terminal(holder.owner) +
-            "  token " + std::to_string(holder.token.value()) + "  for " +
-            format_time_span(time_since(holder.since)) + "\n";
+    text += str_format("  holds  {}  {}  token {}  for {}\n", enum_name(holder.mode),
+                       escape_for_terminal(holder.owner), holder.token,
+                       format_time_span(time_since(holder.since)));
   }
   for (const lock::Waiter& waiter : lock.waiters) {
-    text += "  waits  " + enum_name(waiter.mode) + "  " + escape_for_terminal(waiter.owner) +
-            "  for at most " + format_time_span(lock.time_until(waiter.deadline)) + "\n";
+    text += str_format("  waits  {}  {}  for at most {}\n", enum_name(waiter.mode),
+                       escape_for_terminal(waiter.owner),
+                       format_time_span(lock.time_until(waiter.deadline)));
   }
   return text;
 }
@@ -375,14 +378,15 @@ std::string describe_owner(const std::string& name,
   const json::object& fields = owner.body->tree.get_object();
   const auto remaining =
       Duration::millis(static_cast<int64_t>(get_number(fields, "lease_left_ms")));
-  std::string text = name + ": lease " + format_time_span(owner.lease) + "; expires within " +
-                     format_time_span(remaining) + " if it is not renewed\n";
+  std::string text = str_format("{}: lease {}; expires within {} if it is not renewed\n", name,
+                                format_time_span(owner.lease), format_time_span(remaining));
   for (const lock::HeldLock& acquired : owner.held_locks) {
-    text += "  holds  " + enum_name(acquired.mode) + "  " + escape_for_terminal(acquired.name) +
-            "  token " + std::to_string(acquired.token.value()) + "\n";
+    text += str_format("  holds  {}  {}  token {}\n", enum_name(acquired.mode),
+                       escape_for_terminal(acquired.name), acquired.token);
   }
   for (const json::value& awaited_lock : get_list(get_object(fields, "wait"), "locks")) {
-    text += "  waits  " + escape_for_terminal(get_bytes(awaited_lock.as_object(), "name")) + "\n";
+    text += str_format("  waits  {}\n",
+                       escape_for_terminal(get_bytes(awaited_lock.as_object(), "name")));
   }
   return text;
 }
@@ -428,11 +432,10 @@ class LockWatchPrinter {
   static std::string describe(const std::string& type, const lock::LockSummary& event) {
     const std::string name = escape_for_terminal(event.name);
     if (type == "free") {
-      return "free\t" + name + "\n";
+      return str_format("free\t{}\n", name);
     }
-    return "lock\t" + name + "\t" + mode_of(event) + "\t" + holder_of(event) + "\t" +
-           std::to_string(event.waiters) + " waiting\ttoken " +
-           std::to_string(event.token.value()) + "\n";
+    return str_format("lock\t{}\t{}\t{}\t{} waiting\ttoken {}\n", name, mode_of(event),
+                      holder_of(event), event.waiters, event.token);
   }
 
   CommandContext& context_;
@@ -453,7 +456,7 @@ std::string describe_holders(CommandContext& context, std::string_view name) {
   }
   const uint64_t count = lock->holder_count;
   return escape_for_terminal(lock->holders.front().owner) +
-         (count > 1 ? " and " + std::to_string(count - 1) + " more" : "");
+         (count > 1 ? str_format(" and {} more", count - 1) : "");
 }
 
 // Lists the locks in use, and fetches page after page until the list is complete.

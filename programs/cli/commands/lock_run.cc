@@ -34,6 +34,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "base/time.h"
 #include "clients/http/lease_clock.h"
 #include "clients/http/verbs.h"
@@ -94,7 +95,7 @@ std::vector<int> stop_signals(bool are_ignored) {
 // /proc/PID/stat, which has the form "pid (name) state parent ...". The name may contain any
 // character.
 pid_t parent_of(const std::string& pid_text) {
-  std::ifstream file("/proc/" + pid_text + "/stat");
+  std::ifstream file(str_format("/proc/{}/stat", pid_text));
   std::string line;
   std::getline(file, line, '\0');
   const size_t end = line.rfind(')');
@@ -146,7 +147,8 @@ Status Child::start(const std::vector<std::string>& command) {
       {.parent_death_signal = SIGTERM, .ignored_signals = stop_signals(/*are_ignored=*/true)});
   RETURN_IF_ERROR(process);
   if (const int error = process->exec_error(); error != 0) {
-    system::write_all(STDERR_FILENO, "quorate: " + command[0] + ": " + std::strerror(error) + "\n");
+    system::write_all(STDERR_FILENO,
+                      str_format("quorate: {}: {}\n", command[0], std::strerror(error)));
     has_exited_ = true;
     exit_code_ = error == ENOENT ? system::kExitNotFound : system::kExitNotExecutable;
     return Status::success();
@@ -649,7 +651,8 @@ void print_holders(CommandContext& context, const LockRunOptions& options) {
       holders = describe_holders(context, name);
     }
     if (!holders.empty() && !holders.contains(options.owner)) {
-      context.io().error("waiting: " + escape_for_terminal(name) + " is held by " + holders + "\n");
+      context.io().error(
+          str_format("waiting: {} is held by {}\n", escape_for_terminal(name), holders));
     }
   }
 }

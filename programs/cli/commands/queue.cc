@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "programs/cli/commands.h"
@@ -169,7 +170,7 @@ ExitCode produce_lines(CommandContext& context, queue::Produce::Message message)
       bytes = 0;
     }
   }
-  context.print("sent " + std::to_string(sent) + "\n");
+  context.print(str_format("sent {}\n", sent));
   return ExitCode::kDone;
 }
 
@@ -203,7 +204,7 @@ ExitCode queue_produce(CommandContext& context) {
     if (!sent.ids.empty()) {
       id = std::to_string(sent.ids.front().value());
     }
-    return (sent.duplicate_count == 0 ? "sent " : "known as ") + id + "\n";
+    return str_format("{}{}\n", sent.duplicate_count == 0 ? "sent " : "known as ", id);
   });
 }
 
@@ -233,8 +234,8 @@ ExitCode queue_consume(CommandContext& context) {
   for (const queue::ConsumeResult::Delivery& message : answer->messages) {
     ack.receipts.push_back(message.receipt);
     if (!context.json()) {
-      context.print((arguments.has("--ack") ? "" : text_of(message.receipt) + "\t") +
-                    std::string(message.body) + "\n");
+      context.print(str_format(
+          "{}{}\n", arguments.has("--ack") ? "" : text_of(message.receipt) + "\t", message.body));
     }
   }
   if (context.json()) {
@@ -308,19 +309,20 @@ std::string format_queue(const std::string& name,
                          const DecodedResponse<queue::QueueDetails>& queue) {
   using std::to_string;
   const queue::MessageCounts& counts = queue.counts;
-  std::string text = escape_for_terminal(name) + ": " + to_string(counts.waiting) + " waiting, " +
-                     to_string(counts.delayed) + " delayed, " + to_string(counts.in_flight) +
-                     " in flight, " + to_string(counts.dead) + " dead, " + to_string(counts.bytes) +
-                     " bytes\n";
+  std::string text =
+      str_format("{}: {} waiting, {} delayed, {} in flight, {} dead, {} bytes\n",
+                 escape_for_terminal(name), to_string(counts.waiting), to_string(counts.delayed),
+                 to_string(counts.in_flight), to_string(counts.dead), to_string(counts.bytes));
   if (queue.oldest_produced_at != Stamp()) {
-    text += "the oldest message arrived " +
-            format_duration(queue.age_of(queue.oldest_produced_at)) + " ago\n";
+    text += str_format("the oldest message arrived {} ago\n",
+                       format_duration(queue.age_of(queue.oldest_produced_at)));
   }
-  text += "since it was created: " + to_string(counts.produced) + " produced, " +
-          to_string(counts.delivered) + " delivered (" + to_string(counts.redelivered) +
-          " again), " + to_string(counts.acknowledged) + " acknowledged, " +
-          to_string(counts.expired) + " expired, " + to_string(counts.dead_lettered) + " died, " +
-          to_string(counts.dropped) + " dropped\n";
+  text += str_format(
+      "since it was created: {} produced, {} delivered ({} again), {} acknowledged, {} expired, {} "
+      "died, {} dropped\n",
+      to_string(counts.produced), to_string(counts.delivered), to_string(counts.redelivered),
+      to_string(counts.acknowledged), to_string(counts.expired), to_string(counts.dead_lettered),
+      to_string(counts.dropped));
   std::vector<std::vector<std::string>> rows = {{"SETTING", "VALUE"}};
   for (const auto& setting : get_object(queue.body->tree.get_object(), "settings")) {
     rows.push_back(setting_row(std::string(setting.key()), setting.value()));

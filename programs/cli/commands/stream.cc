@@ -13,6 +13,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "programs/cli/commands.h"
 #include "programs/cli/commands/kv.h"
 #include "programs/cli/external_program.h"
@@ -137,9 +138,9 @@ void warn_if_no_worker(CommandContext& context, const std::string& name) {
   const auto job = call_verb(context, jobs::Info{name, pool});
   if (job.ok() && job->job_status.attempt == 0) {
     context.io().error(
-        "The job waits, because no worker of its pool has a free slot. Start one: "
-        "quorate stream worker --pool " +
-        escape_for_terminal(pool) + "\n");
+        str_format("The job waits, because no worker of its pool has a free slot. Start one: "
+                   "quorate stream worker --pool {}\n",
+                   escape_for_terminal(pool)));
   }
 }
 
@@ -151,7 +152,8 @@ client::ResponseOrError<V> call_for_job(CommandContext& context, const V& verb) 
   if (answer.status().code() != Code::kNotFound) {
     return answer;
   }
-  std::string message = answer.status().message() + " in the pool " + pool_of(context);
+  std::string message =
+      str_format("{} in the pool {}", answer.status().message(), pool_of(context));
   const auto page = call_verb(context, jobs::List{name});
   for (size_t i = 0; page.ok() && i < page->jobs.size(); ++i) {
     if (page->jobs[i].name == name) {
@@ -240,8 +242,8 @@ std::string stop_blocker(const jobs::JobDetails& job) {
     return "another try to stop it in Flink";
   }
   if (job.job_status.worker.empty()) {
-    return "a worker of the pool " + escape_for_terminal(job.pool) +
-           ", of release 0.4.0 or later, to stop it in Flink";
+    return str_format("a worker of the pool {}, of release 0.4.0 or later, to stop it in Flink",
+                      escape_for_terminal(job.pool));
   }
   return "Flink to stop it with a savepoint";
 }
@@ -258,7 +260,7 @@ ExitCode wait_until_stopped(CommandContext& context, const std::string& name, Du
     }
     if (const std::string blocker = stop_blocker(*job);
         std::exchange(reported, blocker) != blocker) {
-      context.io().error("The job waits for " + blocker + ".\n");
+      context.io().error(str_format("The job waits for {}.\n", blocker));
     }
     if (!timer.wait()) {
       const std::string error(job->job_status.error);
@@ -463,7 +465,7 @@ std::string distance_to_clock(const ReceivedJob& job, Stamp time, std::string_vi
   if (job.body->now == Stamp() || job.time_until(time) == Duration()) {
     return format_duration(job.age_of(time)) + " behind";
   }
-  return format_duration(job.time_until(time)) + " ahead" + std::string(preposition);
+  return str_format("{} ahead{}", format_duration(job.time_until(time)), preposition);
 }
 
 std::string format_list(const std::vector<uint64_t>& numbers, std::string_view unit = {}) {
@@ -494,35 +496,40 @@ std::string describe_progress(const ReceivedJob& job) {
   const jobs::JobLoadMetrics& load = progress.load;
   // The rate and the lag are shown only for a running job, because they are outdated otherwise.
   const bool is_running = job.job_status.state == jobs::JobState::kRunning;
-  std::string text = "read " + to_string(progress.rows) + " rows" +
-                     (is_running ? ", " + to_string(progress.rows_per_second) + " per second; " +
-                                       to_string(load.lag) + " unread rows in the sources\n"
-                                 : "\n");
+  std::string text =
+      str_format("read {} rows{}", to_string(progress.rows),
+                 is_running ? str_format(", {} per second; {} unread rows in the sources\n",
+                                         to_string(progress.rows_per_second), to_string(load.lag))
+                            : "\n");
   if (load.late_rows + load.skipped_lines > 0) {
-    text += "dropped: rows that were late or have no event time: " + to_string(load.late_rows) +
-            ", lines that could not be read: " + to_string(load.skipped_lines) + "\n";
+    text += str_format(
+        "dropped: rows that were late or have no event time: {}, lines that could not be read: "
+        "{}\n",
+        to_string(load.late_rows), to_string(load.skipped_lines));
   }
   if (const jobs::JobHealth& health = job.health; health.latency_p99 != Duration()) {
-    text += "latency of records: p50 " + to_string(health.latency_p50.millis()) + " ms, p95 " +
-            to_string(health.latency_p95.millis()) + " ms, p99 " +
-            to_string(health.latency_p99.millis()) + " ms\n";
+    text +=
+        str_format("latency of records: p50 {} ms, p95 {} ms, p99 {} ms\n",
+                   to_string(health.latency_p50.millis()), to_string(health.latency_p95.millis()),
+                   to_string(health.latency_p99.millis()));
   }
   if (is_running && is_valid_event_time(progress.event_time)) {
-    text +=
-        "event time is " + distance_to_clock(job, progress.event_time, " of") + " the clock" +
-        (load.slowest_source.empty() ? ""
-                                     : ", because of " + escape_for_terminal(load.slowest_source)) +
-        "\n";
+    text += str_format(
+        "event time is {} the clock{}\n", distance_to_clock(job, progress.event_time, " of"),
+        load.slowest_source.empty() ? ""
+                                    : ", because of " + escape_for_terminal(load.slowest_source));
   }
   if (progress.checkpoint_at != Stamp()) {
-    text += "checkpoint " + to_string(progress.checkpoint) + " completed " +
-            format_duration(job.age_of(progress.checkpoint_at)) +
-            " ago: " + to_string(progress.state_bytes) + " bytes\n";
+    text += str_format("checkpoint {} completed {} ago: {} bytes\n", to_string(progress.checkpoint),
+                       format_duration(job.age_of(progress.checkpoint_at)),
+                       to_string(progress.state_bytes));
   }
   if (!job.report.url.empty()) {
-    text += "in Flink: " + escape_for_terminal(job.report.url) + "\n";
+    text += str_format("in Flink: {}\n", escape_for_terminal(job.report.url));
   }
-  return text + (job.savepoints.empty() ? "" : "savepoints: " + format_list(job.savepoints) + "\n");
+  return text + (job.savepoints.empty()
+                     ? ""
+                     : str_format("savepoints: {}\n", format_list(job.savepoints)));
 }
 
 std::string describe_steps(const jobs::JobReport& report) {
@@ -534,7 +541,7 @@ std::string describe_steps(const jobs::JobReport& report) {
                     std::string(step.name.substr(0, step.name.find('\n'))),
                     format_list(step.inputs), to_string(step.rows_per_second),
                     format_list(step.busy_percent, "%"),
-                    key.empty() ? "" : key + " (" + to_string(step.hot_share) + "%)"});
+                    key.empty() ? "" : str_format("{} ({}%)", key, to_string(step.hot_share))});
   }
   if (rows.size() <= 1) {
     return "";
@@ -561,21 +568,23 @@ std::string describe_job(const ReceivedJob& job) {
   const bool is_running = job_status.state == jobs::JobState::kRunning;
   std::string stall;
   if (!job.health.stalled_on.empty()) {
-    stall = "stalled: it waits for " + escape_for_terminal(job.health.stalled_on) + "\n";
+    stall = str_format("stalled: it waits for {}\n", escape_for_terminal(job.health.stalled_on));
   }
   if (job_status.state == jobs::JobState::kStopping) {
-    stall = "it waits for " + stop_blocker(job) + "\n";
+    stall = str_format("it waits for {}\n", stop_blocker(job));
   }
-  return escape_for_terminal(job.name) + ": " + enum_name(job_status.state) +
-         (job_status.worker.empty() ? "" : " on " + escape_for_terminal(job_status.worker)) +
-         ", attempt " + to_string(job_status.attempt) +
-         (job_status.failures == 0 ? ""
-                                   : ", failures in a row: " + to_string(job_status.failures)) +
-         "\n" + stall + escape_lines(job_status.error) +
-         (needs_worker ? "no worker of its pool has a free slot; see 'quorate stream workers'\n"
-                       : "") +
-         describe_progress(job) +
-         (is_running ? describe_steps(job.report) + describe_partitions(job) : "");
+  return str_format(
+      "{}: {}{}, attempt {}{}\n{}{}{}{}{}", escape_for_terminal(job.name),
+      enum_name(job_status.state),
+      job_status.worker.empty() ? "" : " on " + escape_for_terminal(job_status.worker),
+      to_string(job_status.attempt),
+      job_status.failures == 0
+          ? ""
+          : str_format(", failures in a row: {}", to_string(job_status.failures)),
+      stall, escape_lines(job_status.error),
+      needs_worker ? "no worker of its pool has a free slot; see 'quorate stream workers'\n" : "",
+      describe_progress(job),
+      is_running ? describe_steps(job.report) + describe_partitions(job) : "");
 }
 
 }  // namespace

@@ -9,6 +9,7 @@
 #include <deque>
 #include <vector>
 
+#include "base/format.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
 #include "programs/cli/verb_call.h"
@@ -31,7 +32,7 @@ std::string describe_counts(const task::TaskCounts& counts) {
       if (!text.empty()) {
         text += ", ";
       }
-      text += std::to_string(count) + " " + name;
+      text += str_format("{} {}", count, name);
     }
   }
   return text.empty() ? "no tasks" : text;
@@ -71,21 +72,21 @@ ExitCode list_runs(CommandContext& context) {
 }
 
 std::string describe_run(const task::RunView& run) {
-  std::string text = escape_for_terminal(run.name) + ": " + state_of(run);
+  std::string text = str_format("{}: {}", escape_for_terminal(run.name), state_of(run));
   if (!run.reason.empty()) {
-    text += " (" + escape_for_terminal(run.reason) + ")";
+    text += str_format(" ({})", escape_for_terminal(run.reason));
   }
-  text += "\n" + std::to_string(run.tasks) + " tasks: " + describe_counts(run.counts) + "\n";
+  text += str_format("\n{} tasks: {}\n", run.tasks, describe_counts(run.counts));
   if (const uint64_t lost = run.counts.attempts_lost; lost != 0) {
-    text += std::to_string(lost) + " attempts lost their workers and were repeated\n";
+    text += str_format("{} attempts lost their workers and were repeated\n", lost);
   }
   for (const task::WaitReason& wait_reason : run.wait_reasons) {
-    text += std::to_string(wait_reason.tasks) +
-            (wait_reason.tasks == 1 ? " task waits: " : " tasks wait: ") +
-            escape_for_terminal(wait_reason.reason.text) + "\n";
+    text += str_format("{}{}{}\n", wait_reason.tasks,
+                       wait_reason.tasks == 1 ? " task waits: " : " tasks wait: ",
+                       escape_for_terminal(wait_reason.reason.text));
   }
   for (const std::string_view worker : run.worker_refusals) {
-    text += "cannot run it: " + escape_for_terminal(worker) + "\n";
+    text += str_format("cannot run it: {}\n", escape_for_terminal(worker));
   }
   return text;
 }
@@ -109,7 +110,8 @@ ExitCode wait_for_run(CommandContext& context) {
       if (context.json()) {
         context.print(run->body->text);
       } else {
-        context.print(enum_name(run->outcome) + ": " + describe_counts(run->counts) + "\n");
+        context.print(
+            str_format("{}: {}\n", enum_name(run->outcome), describe_counts(run->counts)));
       }
       return exit_code_of_run(run->outcome);
     }
@@ -135,7 +137,7 @@ ExitCode act_on_tasks(CommandContext& context, Formatter format_result) {
 
 ExitCode cancel_run(CommandContext& context) {
   return act_on_tasks<task::Cancel>(context, [](const task::CancelResult& response) {
-    return "cancelled " + std::to_string(response.count) + "\n";
+    return str_format("cancelled {}\n", response.count);
   });
 }
 
@@ -244,11 +246,12 @@ std::string describe_task(const task::TaskView& task) {
   }
   const std::string number = std::to_string(task.task.value());
   std::string text = std::string(std::max<size_t>(number.size(), 5) - number.size(), ' ') + number;
-  text += "  " + status_text +
-          std::string(std::max<size_t>(status_text.size() + 2, 11) - status_text.size(), ' ');
+  text += str_format(
+      "  {}{}", status_text,
+      std::string(std::max<size_t>(status_text.size() + 2, 11) - status_text.size(), ' '));
   text += escape_for_terminal(task.name);
   if (!task.arguments.empty()) {
-    text += "(" + escape_for_terminal(task.arguments) + ")";
+    text += str_format("({})", escape_for_terminal(task.arguments));
   }
   if (result.duration != Duration()) {
     text += "  " + format_duration(result.duration);
@@ -257,11 +260,11 @@ std::string describe_task(const task::TaskView& task) {
     text += "  on " + escape_for_terminal(task.worker);
   }
   if (task.tries >= 2) {
-    text += ", " + std::to_string(task.tries) + " attempts";
+    text += str_format(", {} attempts", task.tries);
   }
   for (const std::string_view line : {result.message, std::string_view(task.wait_reason.text)}) {
     if (!line.empty()) {
-      text += "\n" + std::string(kTaskNameColumn, ' ') + escape_for_terminal(line);
+      text += str_format("\n{}{}", std::string(kTaskNameColumn, ' '), escape_for_terminal(line));
     }
   }
   return text + "\n";
@@ -277,7 +280,7 @@ std::string describe_output(std::string_view output) {
   std::string text;
   for (size_t begin = 0, end = 0; begin < output.size(); begin = end + 1) {
     end = std::min(output.find('\n', begin), output.size());
-    text += indent + "| " + escape_for_terminal(output.substr(begin, end - begin)) + "\n";
+    text += str_format("{}| {}\n", indent, escape_for_terminal(output.substr(begin, end - begin)));
   }
   return text;
 }
@@ -357,7 +360,7 @@ ExitCode run_submit(CommandContext& context) {
     }
     done = end;
   } while (done < lines.size());
-  context.print("submitted " + std::to_string(done) + "\n");
+  context.print(str_format("submitted {}\n", done));
   return ExitCode::kDone;
 }
 
@@ -400,7 +403,7 @@ ExitCode run_follow(CommandContext& context) {
   }
   const auto run = call_verb(context, task::Info{query.run}, {"--pool"});
   const ExitCode exit = print_response(context, run, [](const task::RunView& response) {
-    return enum_name(response.outcome) + ": " + describe_counts(response.counts) + "\n";
+    return str_format("{}: {}\n", enum_name(response.outcome), describe_counts(response.counts));
   });
   if (!run.ok()) {
     return exit;
@@ -444,10 +447,10 @@ ExitCode run_audit(CommandContext& context) {
     } else if (!has_ended) {
       verdict = "the run has not ended\n";
     }
-    context.print(std::to_string(last_page.submitted) + " submitted, " +
-                  std::to_string(audit_entries - without_verdict) + " counted once, " +
-                  std::to_string(without_verdict) + " without a verdict; " +
-                  pluralize(superseded, "late result") + " not counted\n" + verdict);
+    context.print(
+        str_format("{} submitted, {} counted once, {} without a verdict; {} not counted\n{}",
+                   last_page.submitted, audit_entries - without_verdict, without_verdict,
+                   pluralize(superseded, "late result"), verdict));
   }
   return is_consistent ? ExitCode::kDone : ExitCode::kRefused;
 }
@@ -496,7 +499,7 @@ std::vector<std::string> row_of_worker(const task::WorkerView& worker) {
           worker.draining ? "draining" : load,
           escape_for_terminal(worker.status),
           labels,
-          std::to_string(worker.cpu_used) + "/" + std::to_string(worker.cpu),
+          str_format("{}/{}", worker.cpu_used, worker.cpu),
           std::to_string(worker.running),
           std::to_string(worker.done),
           std::to_string(worker.failed)};
@@ -518,16 +521,16 @@ ExitCode drain_worker(CommandContext& context) {
   const task::Drain drain = {.worker = arguments.words[0], .undo = arguments.has("--undo")};
   return print_response(context, call_verb(context, drain, {"--pool"}),
                         [](const task::DrainResult& response) {
-                          return std::to_string(response.running) + " tasks run there\n";
+                          return str_format("{} tasks run there\n", response.running);
                         });
 }
 
 ExitCode remove_worker(CommandContext& context) {
   const task::Leave leave = {context.arguments().words[0]};
-  return print_response(
-      context, call_verb(context, leave, {"--pool"}), [](const task::LeaveResult& response) {
-        return "removed; " + std::to_string(response.running) + " tasks run elsewhere\n";
-      });
+  return print_response(context, call_verb(context, leave, {"--pool"}),
+                        [](const task::LeaveResult& response) {
+                          return str_format("removed; {} tasks run elsewhere\n", response.running);
+                        });
 }
 
 constexpr FlagSpec kRemoveWorkerFlags[] = {kPoolFlag};

@@ -13,6 +13,7 @@
 #include <map>
 #include <thread>
 
+#include "base/format.h"
 #include "programs/cli/commands.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
@@ -136,7 +137,7 @@ constexpr LockMetricSpec kLockRows[] = {
 // Formats three digits and a unit: 998, 1.2k, 34.5k, 7.8M.
 std::string format_metric(double value, Unit unit) {
   if (unit == Unit::kPercent) {
-    return std::to_string(std::lround(value)) + "%";
+    return str_format("{}%", std::lround(value));
   }
   const double step = unit == Unit::kBytes ? 1024 : 1000;
   static constexpr std::string_view kSuffixes[] = {"", "k", "M", "G", "T"};
@@ -148,7 +149,7 @@ std::string format_metric(double value, Unit unit) {
   std::string text = std::to_string(std::lround(value));
   if (at > 0 && value < 100) {
     const long tenths = std::lround(value * 10);
-    text = std::to_string(tenths / 10) + "." + std::to_string(tenths % 10);
+    text = str_format("{}.{}", tenths / 10, tenths % 10);
   }
   return text + std::string(kSuffixes[at]);
 }
@@ -197,11 +198,11 @@ class TopDashboard {
     std::string locks = "locks ";
     for (const LockMetricSpec& row : kLockRows) {
       locks +=
-          "  " + format_metric(lock_metric_value(row), Unit::kCount) + " " + std::string(row.title);
+          str_format("  {} {}", format_metric(lock_metric_value(row), Unit::kCount), row.title);
     }
     rows = fit_to_width(std::move(rows), kLowPriorityColumns, width);
     const bool has_address = rows[0][1] == "http";
-    return summary() + "\n" + locks + "\n\n" + table(rows, has_address ? 3 : 2);
+    return str_format("{}\n{}\n\n{}", summary(), locks, table(rows, has_address ? 3 : 2));
   }
 
   [[nodiscard]] std::string as_json() const {
@@ -315,10 +316,9 @@ class TopDashboard {
         std::count_if(groups.begin(), groups.end(), [](const json::value& group) {
           return group.is_object() && get_number(group.get_object(), "leader") != 0;
         });
-    return "cluster " + get_bytes(status_, "cluster") + "   " + std::to_string(responding) +
-           " of " + std::to_string(nodes_.size()) + " nodes respond   " +
-           std::to_string(groups_with_leader) + " of " + std::to_string(groups.size()) +
-           " groups have a leader";
+    return str_format("cluster {}   {} of {} nodes respond   {} of {} groups have a leader",
+                      get_bytes(status_, "cluster"), responding, nodes_.size(), groups_with_leader,
+                      groups.size());
   }
 
   CommandContext& context_;
@@ -362,7 +362,7 @@ ExitCode run_top(CommandContext& context) {
     if (polls > 0) {
       std::string page;
       if (!refreshed) {
-        page = "no node responds: " + problem.message() + "\n";
+        page = str_format("no node responds: {}\n", problem.message());
       } else if (context.json()) {
         page = top.as_json();
       } else {

@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <filesystem>
 
+#include "base/format.h"
+
 namespace quorate::runner {
 
 std::span<const ToolAdapter* const> adapters() {
@@ -37,7 +39,7 @@ DiscoveredTests unsharded_plan(TestSpec suite, const SuiteRequest& request,
                                const std::string& reason) {
   DiscoveredTests plan;
   if (request.shard_count > 1) {
-    plan.warnings.push_back(suite.name + " runs as one command, because " + reason);
+    plan.warnings.push_back(str_format("{} runs as one command, because {}", suite.name, reason));
   }
   plan.tests.push_back(std::move(suite));
   return plan;

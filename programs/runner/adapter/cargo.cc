@@ -9,6 +9,7 @@
 #include <map>
 #include <set>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/fields.h"
@@ -59,7 +60,7 @@ std::map<std::string, std::set<std::string>> find_targets(const std::string& mes
     const std::string kind = concat(strings_of(array_of(target, "kind")), {""}).front();
     const std::string name = text_of(target, "name");
     const bool is_library = kind.ends_with("lib") || kind == "proc-macro";
-    const std::string flag = is_library ? "--lib" : "--" + kind + "=" + name;
+    const std::string flag = is_library ? "--lib" : str_format("--{}={}", kind, name);
     if (bool_of(object_of(message, "profile"), "test")) {
       targets[flag].insert(relative_to(folder, text_of(target, "src_path")));
     }
@@ -92,8 +93,7 @@ Result<DiscoveredTests> plan_cargo(const SuiteRequest& request) {
     TestSpec suite = make_suite(kCargoAdapter, name, request, concat(flags, extra_args));
     suite.command.environment = {"CARGO_TERM_QUIET=false"};
     if (request.parallelism > 0) {
-      suite.command.environment.push_back("RUST_TEST_THREADS=" +
-                                          std::to_string(request.parallelism));
+      suite.command.environment.push_back(str_format("RUST_TEST_THREADS={}", request.parallelism));
     }
     return suite;
   };
@@ -348,7 +348,7 @@ class CargoReader final : public ReportReader {
         report.output = (test_case.output.empty() ? program_.output : test_case.output).text();
         parse_panic_details(report);
       }
-      options_.on_result(program_.group + "::" + name, std::move(report));
+      options_.on_result(str_format("{}::{}", program_.group, name), std::move(report));
     }
     // A target with `harness = false` prints no results per test, so it counts as one test.
     const bool counts_as_one_test = !program_.group.empty() && !program_.has_harness;

@@ -3,6 +3,7 @@
 #include <cstdlib>
 #include <map>
 
+#include "base/format.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/fields.h"
 #include "programs/runner/output.h"
@@ -89,7 +90,7 @@ Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
   }
   std::vector<std::string> runner_flags = {"-json"};
   if (request.parallelism > 0) {
-    runner_flags.push_back("-p=" + std::to_string(request.parallelism));
+    runner_flags.push_back(str_format("-p={}", request.parallelism));
   }
   if (request.failures_max == 1) {
     runner_flags.emplace_back("-failfast");
@@ -241,7 +242,7 @@ class GoReader final : public ReportReader {
     if (report.outcome != Outcome::kPassed) {
       extract_go_failure(report);
     }
-    options_.on_result(name + "::" + test, std::move(report));
+    options_.on_result(str_format("{}::{}", name, test), std::move(report));
   }
 
   // Handles the final result of a package, and reports any test that started but has no result. If

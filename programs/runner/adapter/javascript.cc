@@ -6,6 +6,7 @@
 #include <filesystem>
 #include <map>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/fields.h"
@@ -156,17 +157,19 @@ Result<DiscoveredTests> plan_shards(const ToolAdapter& adapter, const SuiteReque
                                                 "--listTags",  "--init",       "--version"};
   for (const std::string& arg : request.tool_args) {
     if (is_one_of(arg, kNonTestFlags)) {
-      return Status(Code::kInvalidArgument, arg + " runs no test; call " + name + " itself");
+      return Status(Code::kInvalidArgument,
+                    str_format("{} runs no test; call {} itself", arg, name));
     }
     if (arg.starts_with("--outputFile") || arg == "--watch" || arg == "--watchAll") {
-      return Status(Code::kInvalidArgument, "quorate test " + name + " does not take " + arg);
+      return Status(Code::kInvalidArgument,
+                    str_format("quorate test {} does not take {}", name, arg));
     }
   }
   if (request.parallelism > 0) {
-    base_args.push_back("--maxWorkers=" + std::to_string(request.parallelism));
+    base_args.push_back(str_format("--maxWorkers={}", request.parallelism));
   }
   if (request.failures_max > 0) {
-    base_args.push_back("--bail=" + std::to_string(request.failures_max));
+    base_args.push_back(str_format("--bail={}", request.failures_max));
   }
   TestSpec unsharded_suite =
       make_suite(adapter, name, request, concat(base_args, request.tool_args));
@@ -191,7 +194,7 @@ Result<DiscoveredTests> plan_shards(const ToolAdapter& adapter, const SuiteReque
   found.files = shardable.files;
   const size_t count = std::min<size_t>(shardable.files.size(), request.shard_count);
   for (size_t number = 1; number <= count; ++number) {
-    const std::string shard = "--shard=" + std::to_string(number) + "/" + std::to_string(count);
+    const std::string shard = str_format("--shard={}/{}", number, count);
     TestSpec& part = found.tests.emplace_back(unsharded_suite);
     part.name += " " + shard;
     part.command.argv = concat(concat(base_args, {shard}), request.tool_args);
@@ -319,7 +322,7 @@ class JestReader final : public ReportReader {
     report.detail = truncate_end(report.output.substr(0, report.output.find("\n    at ")), 1'000);
     if (const size_t at = report.output.find(path + ":"); at != std::string::npos) {
       const int line = std::atoi(report.output.c_str() + at + path.size() + 1);
-      report.location = relative_to(options_.folder, path) + ":" + std::to_string(line);
+      report.location = str_format("{}:{}", relative_to(options_.folder, path), line);
     }
     return report;
   }

@@ -5,6 +5,7 @@
 #include <cstdlib>
 #include <sstream>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/fields.h"
@@ -63,7 +64,7 @@ class JunitReader final : public ReportReader {
       read_xml(stream, raw_document, boost::property_tree::xml_parser::no_comments);
     } catch (const boost::property_tree::xml_parser_error& error) {
       return Status(Code::kInvalidArgument,
-                    "line " + std::to_string(error.line()) + " is invalid XML: " + error.message());
+                    str_format("line {} is invalid XML: {}", error.line(), error.message()));
     }
     Element document;
     copy_known_elements(raw_document, document);
@@ -101,7 +102,8 @@ class JunitReader final : public ReportReader {
     }
     report.outcome = Outcome::kFailed;
     report.message = "the JUnit <testsuite> declares a failure, but none of its test cases failed";
-    options_.on_result(options_.suite + "::" + attribute_of(suite, "name"), std::move(report));
+    options_.on_result(str_format("{}::{}", options_.suite, attribute_of(suite, "name")),
+                       std::move(report));
     return true;
   }
 
@@ -112,8 +114,8 @@ class JunitReader final : public ReportReader {
       report.outcome = Outcome::kFailed;
     }
     const bool has_failed = is_failure(report.outcome);
-    options_.on_result(options_.suite + "::" + class_name + (class_name.empty() ? "" : ".") +
-                           attribute_of(test, "name"),
+    options_.on_result(str_format("{}::{}{}{}", options_.suite, class_name,
+                                  class_name.empty() ? "" : ".", attribute_of(test, "name")),
                        std::move(report));
     return has_failed;
   }

@@ -5,6 +5,7 @@
 #include <cstdlib>
 #include <map>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/fields.h"
@@ -33,8 +34,8 @@ struct TapNestingLevel {
       return "";
     }
     if (planned_count) {
-      return "the TAP plan announces " + std::to_string(*planned_count) + " tests, but " +
-             std::to_string(count) + " have a result";
+      return str_format("the TAP plan announces {} tests, but {} have a result", *planned_count,
+                        count);
     }
     return "the output has no TAP plan line, such as 1..12";
   }
@@ -182,8 +183,7 @@ class TapReader final : public ReportReader {
     end_subtests(point.report, depth);
     const size_t count = ++levels_[depth].count;
     if (depth == 0 && point.number != 0 && point.number != count) {
-      error_ = "test " + std::to_string(count) + " is out of sequence: it is numbered " +
-               std::to_string(point.number);
+      error_ = str_format("test {} is out of sequence: it is numbered {}", count, point.number);
     }
     if (point.name.empty()) {
       point.name = std::to_string(point.number == 0 ? count : point.number);
@@ -192,7 +192,7 @@ class TapReader final : public ReportReader {
     // failures of its subtests count as expected too.
     for (auto at = points_.rbegin(); at != points_.rend() && at->first > depth; ++at) {
       AttemptReport& report = at->second.report;
-      at->second.name = point.name + " > " + at->second.name;
+      at->second.name = str_format("{} > {}", point.name, at->second.name);
       if (is_failure(report.outcome) && point.report.outcome == Outcome::kExpectedFailure) {
         report.outcome = Outcome::kExpectedFailure;
       }
@@ -209,7 +209,7 @@ class TapReader final : public ReportReader {
 
   void emit() {
     for (auto& [depth, point] : std::exchange(points_, {})) {
-      options_.on_result(options_.suite + "::" + point.name, std::move(point.report));
+      options_.on_result(str_format("{}::{}", options_.suite, point.name), std::move(point.report));
     }
   }
 

@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace quorate::runner {
 
 void ResourcePool::add(const std::string& type, const std::string& id, uint32_t slots) {
@@ -72,13 +74,13 @@ void ResourcePool::release(const std::vector<GroupAllocation>& groups) {
 }
 
 std::vector<std::string> resource_environment(const std::vector<GroupAllocation>& groups) {
-  std::vector<std::string> lines = {"CTEST_RESOURCE_GROUP_COUNT=" + std::to_string(groups.size())};
+  std::vector<std::string> lines = {str_format("CTEST_RESOURCE_GROUP_COUNT={}", groups.size())};
   for (size_t at = 0; at < groups.size(); ++at) {
-    const std::string name = "CTEST_RESOURCE_GROUP_" + std::to_string(at);
+    const std::string name = str_format("CTEST_RESOURCE_GROUP_{}", at);
     std::map<std::string, std::string> values;
     for (const ResourceAllocation& each : groups[at]) {
       std::string& value = values[each.type];
-      value += (value.empty() ? "id:" : ";id:") + each.id + ",slots:" + std::to_string(each.slots);
+      value += str_format("{}{},slots:{}", value.empty() ? "id:" : ";id:", each.id, each.slots);
     }
     std::string types;
     for (const auto& [type, value] : values) {
@@ -89,9 +91,9 @@ std::vector<std::string> resource_environment(const std::vector<GroupAllocation>
       std::string upper = type;
       std::transform(upper.begin(), upper.end(), upper.begin(),
                      [](char c) { return c >= 'a' && c <= 'z' ? static_cast<char>(c - 32) : c; });
-      lines.push_back(name + "_" + upper + "=" + value);
+      lines.push_back(str_format("{}_{}={}", name, upper, value));
     }
-    lines.push_back(name + "=" + types);
+    lines.push_back(str_format("{}={}", name, types));
   }
   return lines;
 }

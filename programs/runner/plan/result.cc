@@ -5,6 +5,7 @@
 #include <array>
 #include <set>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/runner/plan/words.h"
 
@@ -98,14 +99,14 @@ std::pair<std::string, std::string> split_class_and_name(const std::string& test
 }
 
 std::string xml_attribute(std::string_view name, std::string_view value) {
-  return " " + std::string(name) + "=\"" + escape_xml(value) + "\"";
+  return str_format(" {}=\"{}\"", name, escape_xml(value));
 }
 
 std::string opening_tag(std::string_view element, const AttemptReport& report) {
   const std::string message =
       report.message.empty() ? std::string(name_of(report.outcome)) : report.message;
-  return "    <" + std::string(element) + xml_attribute("message", message) +
-         xml_attribute("type", name_of(report.outcome)) + ">";
+  return str_format("    <{}{}{}>", element, xml_attribute("message", message),
+                    xml_attribute("type", name_of(report.outcome)));
 }
 
 std::string failure_text(const AttemptReport& report) {
@@ -116,10 +117,10 @@ std::string failure_text(const AttemptReport& report) {
 // Returns a <rerunFailure> or <flakyFailure> element for one attempt.
 std::string retry_element(std::string_view element, const Attempt& attempt,
                           const RunMetadata& metadata) {
-  return opening_tag(element, attempt.report) + "<stackTrace>" +
-         escape_xml(failure_text(attempt.report)) + "</stackTrace><system-out>on " +
-         escape_xml(attempt.worker.empty() ? metadata.machine : attempt.worker) + ", slot " +
-         std::to_string(attempt.slot + 1) + "</system-out></" + std::string(element) + ">\n";
+  return str_format("{}<stackTrace>{}</stackTrace><system-out>on {}, slot {}</system-out></{}>\n",
+                    opening_tag(element, attempt.report), escape_xml(failure_text(attempt.report)),
+                    escape_xml(attempt.worker.empty() ? metadata.machine : attempt.worker),
+                    attempt.slot + 1, element);
 }
 
 std::string testcase_element(const TestResultRecord& record, const RunMetadata& metadata) {
@@ -128,16 +129,17 @@ std::string testcase_element(const TestResultRecord& record, const RunMetadata& 
   if (record.is_done) {
     duration = record.report().duration;
   }
-  std::string text = "  <testcase" + xml_attribute("name", name) +
-                     xml_attribute("classname", class_name) +
-                     xml_attribute("time", format_seconds(duration)) + ">\n";
+  std::string text = str_format("  <testcase{}{}{}>\n", xml_attribute("name", name),
+                                xml_attribute("classname", class_name),
+                                xml_attribute("time", format_seconds(duration)));
   if (!record.is_done) {
     return text + "    <skipped message=\"not run\"/>\n  </testcase>\n";
   }
   const AttemptReport& last = record.report();
   if (record.has_failed()) {
     const AttemptReport& first = record.attempts.front().report;
-    text += opening_tag("failure", first) + escape_xml(failure_text(first)) + "</failure>\n";
+    text += str_format("{}{}</failure>\n", opening_tag("failure", first),
+                       escape_xml(failure_text(first)));
     for (size_t at = 1; at < record.attempts.size(); ++at) {
       text += retry_element("rerunFailure", record.attempts[at], metadata);
     }
@@ -148,7 +150,7 @@ std::string testcase_element(const TestResultRecord& record, const RunMetadata& 
   }
   if (last.outcome == Outcome::kSkipped || last.outcome == Outcome::kExpectedFailure) {
     const std::string prefix = last.outcome == Outcome::kSkipped ? "" : "expected failure: ";
-    text += "    <skipped" + xml_attribute("message", prefix + last.message) + "/>\n";
+    text += str_format("    <skipped{}/>\n", xml_attribute("message", prefix + last.message));
   }
   return text + "  </testcase>\n";
 }
@@ -190,19 +192,21 @@ std::string junit_xml(const RunMetadata& metadata, const std::vector<TestResultR
     cases += testcase_element(record, metadata);
   }
   std::string text = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite";
-  text += xml_attribute("name", metadata.command) +
-          xml_attribute("tests", std::to_string(records.size())) +
-          xml_attribute("failures", std::to_string(failures)) + xml_attribute("errors", "0") +
-          xml_attribute("skipped", std::to_string(skipped)) +
-          xml_attribute("time", format_seconds(metadata.duration)) + ">\n  <properties>\n";
+  text +=
+      str_format("{}{}{}{}{}{}>\n  <properties>\n", xml_attribute("name", metadata.command),
+                 xml_attribute("tests", std::to_string(records.size())),
+                 xml_attribute("failures", std::to_string(failures)), xml_attribute("errors", "0"),
+                 xml_attribute("skipped", std::to_string(skipped)),
+                 xml_attribute("time", format_seconds(metadata.duration)));
   const std::pair<std::string_view, std::string> properties[] = {
       {"quorate.run", metadata.id},
       {"quorate.machine", metadata.machine},
       {"quorate.slots", std::to_string(metadata.slots)}};
   for (const auto& [name, value] : properties) {
-    text += "    <property" + xml_attribute("name", name) + xml_attribute("value", value) + "/>\n";
+    text += str_format("    <property{}{}/>\n", xml_attribute("name", name),
+                       xml_attribute("value", value));
   }
-  return text + "  </properties>\n" + cases + "</testsuite>\n";
+  return str_format("{}  </properties>\n{}</testsuite>\n", text, cases);
 }
 
 namespace {
@@ -291,18 +295,16 @@ std::string worker_timeline_svg(const std::string& worker, const RunMetadata& me
     const int64_t width = attempt.report.duration.micros() * kTimelineWidth;
     // Compute the width in tenths of an SVG unit, so that short tests still differ in width.
     const int64_t width_tenths = std::max<int64_t>(2, width * 10 / total_micros);
-    text += "<rect class=\"" + std::string(css_class_of(attempt, *box.record)) + "\" x=\"" +
-            std::to_string(x / total_micros) + "." + std::to_string(x * 10 / total_micros % 10) +
-            "\" y=\"" + std::to_string(box.row * kRowHeight + 2) + "\" width=\"" +
-            std::to_string(width_tenths / 10) + "." + std::to_string(width_tenths % 10) +
-            "\" height=\"" + std::to_string(kRowHeight - 4) + "\"><title>" +
-            escape_xml(box.record->name) + ": " + humanize(attempt.report.duration) +
-            "</title></rect>\n";
+    text += str_format(
+        "<rect class=\"{}\" x=\"{}.{}\" y=\"{}\" width=\"{}.{}\" height=\"{}\"><title>{}: "
+        "{}</title></rect>\n",
+        css_class_of(attempt, *box.record), x / total_micros, x * 10 / total_micros % 10,
+        box.row * kRowHeight + 2, width_tenths / 10, width_tenths % 10, kRowHeight - 4,
+        escape_xml(box.record->name), humanize(attempt.report.duration));
   }
-  return "<svg viewBox=\"0 0 " + std::to_string(kTimelineWidth) + " " +
-         std::to_string(rows * kRowHeight) +
-         "\" preserveAspectRatio=\"none\" style=\"height:" + std::to_string(rows * kRowHeight) +
-         "px\">\n" + text + "</svg>\n";
+  return str_format(
+      "<svg viewBox=\"0 0 {} {}\" preserveAspectRatio=\"none\" style=\"height:{}px\">\n{}</svg>\n",
+      kTimelineWidth, rows * kRowHeight, rows * kRowHeight, text);
 }
 
 std::string timeline_html(const RunMetadata& metadata,
@@ -317,7 +319,7 @@ std::string timeline_html(const RunMetadata& metadata,
   }
   std::string text;
   for (const std::string& worker : workers) {
-    text += (worker.empty() ? "" : "<p class=\"worker\">" + escape_xml(worker) + "</p>\n") +
+    text += (worker.empty() ? "" : str_format("<p class=\"worker\">{}</p>\n", escape_xml(worker))) +
             worker_timeline_svg(worker, metadata, records);
   }
   return text;
@@ -331,11 +333,11 @@ std::string failures_html(const std::vector<TestResultRecord>& records) {
     }
     const AttemptReport& report =
         record.has_failed() ? record.report() : record.attempts.front().report;
-    text += "<details><summary><code>" + escape_xml(record.name) + "</code> " +
-            std::string(record.is_flaky() ? "flaky" : name_of(report.outcome)) + ": " +
-            escape_xml(report.message) + "</summary><pre>" +
-            escape_xml(report.output.empty() ? report.detail : report.output) +
-            "</pre></details>\n";
+    text +=
+        str_format("<details><summary><code>{}</code> {}: {}</summary><pre>{}</pre></details>\n",
+                   escape_xml(record.name), record.is_flaky() ? "flaky" : name_of(report.outcome),
+                   escape_xml(report.message),
+                   escape_xml(report.output.empty() ? report.detail : report.output));
   }
   if (text.empty()) {
     return "";
@@ -357,8 +359,8 @@ std::string slowest_html(const std::vector<TestResultRecord>& records) {
   order.resize(std::min(order.size(), kSlowestMax));
   std::string text = "<h2>Slowest</h2>\n<table>\n";
   for (const TestResultRecord* record : order) {
-    text += "<tr><td class=\"time\">" + humanize(record->report().duration) +
-            "</td><td class=\"name\">" + escape_xml(record->name) + "</td></tr>\n";
+    text += str_format("<tr><td class=\"time\">{}</td><td class=\"name\">{}</td></tr>\n",
+                       humanize(record->report().duration), escape_xml(record->name));
   }
   return text + "</table>\n";
 }
@@ -379,23 +381,24 @@ std::string counts_html(const std::vector<TestResultRecord>& records) {
       if (!text.empty()) {
         text += ", ";
       }
-      text += humanize(counts[at - 1]) + " " + std::string(name_of(static_cast<Outcome>(at - 1)));
+      text += str_format("{} {}", humanize(counts[at - 1]), name_of(static_cast<Outcome>(at - 1)));
     }
   }
-  return text + (not_run > 0 ? ", " + humanize(not_run) + " not run" : "");
+  return text + (not_run > 0 ? str_format(", {} not run", humanize(not_run)) : "");
 }
 
 }  // namespace
 
 std::string html_page(const RunMetadata& metadata, const std::vector<TestResultRecord>& records) {
-  return "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n<title>" +
-         escape_xml(metadata.command) + "</title>\n<style>" + std::string(kStyle) +
-         "</style></head><body>\n<h1>" + counts_html(records) + "</h1>\n<p class=\"facts\"><code>" +
-         escape_xml(metadata.command) + "</code> on " + escape_xml(metadata.machine) + ", " +
-         escape_xml(metadata.date) + ", " + humanize(metadata.slots, "slot") + ", " +
-         humanize(metadata.duration) + "</p>\n<h2>Timeline</h2>\n" +
-         timeline_html(metadata, records) + failures_html(records) + slowest_html(records) +
-         "</body></html>\n";
+  return str_format(
+      "<!doctype html>\n<html lang=\"en\"><head><meta "
+      "charset=\"utf-8\">\n<title>{}</title>\n<style>{}</style></head><body>\n<h1>{}</h1>\n<p "
+      "class=\"facts\"><code>{}</code> on {}, {}, {}, "
+      "{}</p>\n<h2>Timeline</h2>\n{}{}{}</body></html>\n",
+      escape_xml(metadata.command), kStyle, counts_html(records), escape_xml(metadata.command),
+      escape_xml(metadata.machine), escape_xml(metadata.date), humanize(metadata.slots, "slot"),
+      humanize(metadata.duration), timeline_html(metadata, records), failures_html(records),
+      slowest_html(records));
 }
 
 }  // namespace quorate::runner

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "programs/runner/plan/words.h"
 
 namespace quorate::runner {
@@ -26,16 +27,17 @@ RunVerdict compute_run_verdict(const RunProgressView& run) {
 }
 
 std::string rerun_message(size_t test_count) {
-  return "Repeating " + humanize(test_count, "test") +
-         ": pytest was lost before its session ended.\n";
+  return str_format("Repeating {}: pytest was lost before its session ended.\n",
+                    humanize(test_count, "test"));
 }
 
 AttemptReport lost_session_report(size_t test_count) {
   AttemptReport report;
   report.outcome = Outcome::kLost;
-  report.message =
-      "cannot confirm the results of " + humanize(test_count, "test") +
-      ": pytest never reported the end of its session, so fixture teardown may have failed";
+  report.message = str_format(
+      "cannot confirm the results of {}: pytest never reported the end of its session, so fixture "
+      "teardown may have failed",
+      humanize(test_count, "test"));
   return report;
 }
 

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <map>
 
+#include "base/format.h"
 #include "programs/runner/plan/words.h"
 
 namespace quorate::runner {
@@ -58,7 +59,7 @@ std::string padded_left(const std::string& text, size_t width) {
 std::string indented(std::string_view text, size_t columns) {
   std::string result;
   for (const std::string& line : split_lines(strip_control_codes(text))) {
-    result += std::string(columns, ' ') + line + "\n";
+    result += str_format("{}{}\n", std::string(columns, ' '), line);
   }
   return result;
 }
@@ -94,12 +95,12 @@ std::string ScreenFormatter::opening_line() const {
   }
   const size_t workers = run_.workers().size();
   if (workers == 0) {
-    text += ", " + humanize(run_.slots(), "slot") + " on this machine";
+    text += str_format(", {} on this machine", humanize(run_.slots(), "slot"));
   } else {
-    text += ", " + humanize(workers, "worker") + " with " + humanize(run_.slots(), "slot");
+    text += str_format(", {} with {}", humanize(workers, "worker"), humanize(run_.slots(), "slot"));
   }
   const Duration expected = run_.expected_duration() / std::max(run_.slots(), 1U);
-  return text + (expected == Duration() ? "" : ", about " + humanize(expected)) + "\n";
+  return str_format("{}{}\n", text, expected == Duration() ? "" : ", about " + humanize(expected));
 }
 
 std::string ScreenFormatter::flaky_reason(const TestResultRecord& record) const {
@@ -107,17 +108,17 @@ std::string ScreenFormatter::flaky_reason(const TestResultRecord& record) const 
   const std::string reason = failure_reason(first.report);
   std::string text;
   if (first.worker.empty()) {
-    text = "passed on attempt " + std::to_string(record.attempts.size());
+    text = str_format("passed on attempt {}", record.attempts.size());
   } else {
-    text = "failed on " + first.worker + ", passed on " + record.attempts.back().worker;
+    text = str_format("failed on {}, passed on {}", first.worker, record.attempts.back().worker);
   }
   return text + (reason.empty() ? "" : "; before: " + reason);
 }
 
 std::string ScreenFormatter::lost_worker_line(const std::string& worker, size_t tests) const {
   const std::string text =
-      strip_control_codes(worker) + " does not respond. " +
-      (tests == 1 ? "Its test runs" : "Its " + humanize(tests) + " tests run") + " elsewhere.\n";
+      str_format("{} does not respond. {} elsewhere.\n", strip_control_codes(worker),
+                 tests == 1 ? "Its test runs" : str_format("Its {} tests run", humanize(tests)));
   if (tty_.is_terminal) {
     return label("LOST", Colour::kYellow) + text;
   }
@@ -133,12 +134,12 @@ std::string ScreenFormatter::update_text(RecordId test) const {
   const std::string reason = record.is_flaky() ? flaky_reason(record) : failure_reason(report);
   const std::string name = strip_control_codes(record.name);
   if (!tty_.is_terminal) {
-    std::string text = std::string(label_text) + " " + name + " (" + humanize(report.duration);
+    std::string text = str_format("{} {} ({}", label_text, name, humanize(report.duration));
     if (!record.attempts.back().worker.empty()) {
       text += " on " + record.attempts.back().worker;
     }
     if (record.attempts.size() > 1) {
-      text += ", attempt " + std::to_string(record.attempts.size());
+      text += str_format(", attempt {}", record.attempts.size());
     }
     text += ")\n" + indented(reason, 4);
     if (record.is_flaky()) {
@@ -148,15 +149,16 @@ std::string ScreenFormatter::update_text(RecordId test) const {
   }
   const size_t width = std::min(tty_.width, kWidthMax);
   if (width < kNarrowTerminalWidth) {
-    return label(label_text, colour) + truncate_begin(name, width - std::min(width, kLabelWidth)) +
-           "\n";
+    return str_format("{}{}\n", label(label_text, colour),
+                      truncate_begin(name, width - std::min(width, kLabelWidth)));
   }
   const size_t available_width = width - kLabelWidth - kTimeWidth;
-  std::string text = label(label_text, colour) + padded(name, available_width) +
-                     colourize(padded_left(humanize(report.duration), kTimeWidth), Colour::kGrey) +
-                     "\n";
+  std::string text =
+      str_format("{}{}{}\n", label(label_text, colour), padded(name, available_width),
+                 colourize(padded_left(humanize(report.duration), kTimeWidth), Colour::kGrey));
   if (!reason.empty()) {
-    text += std::string(kLabelWidth, ' ') + truncate_end(reason, width - kLabelWidth) + "\n";
+    text += str_format("{}{}\n", std::string(kLabelWidth, ' '),
+                       truncate_end(reason, width - kLabelWidth));
   }
   return text;
 }
@@ -231,11 +233,11 @@ std::string ScreenFormatter::worker_lines(Instant now, size_t workers_max) const
     text +=
         "\n  " + padded(truncate_end(strip_control_codes(worker.name), name_width), name_width + 2);
     if (worker.is_lost) {
-      text += padded("lost", kBusySlotsColumnWidth) + humanize(now - worker.lost_at) + " ago";
+      text += str_format("{}{} ago", padded("lost", kBusySlotsColumnWidth),
+                         humanize(now - worker.lost_at));
       continue;
     }
-    const std::string busy =
-        std::to_string(worker.busy_slots) + " of " + std::to_string(worker.slots);
+    const std::string busy = str_format("{} of {}", worker.busy_slots, worker.slots);
     const auto found = oldest_test_by_worker.find(worker.name);
     text += found == oldest_test_by_worker.end() ? busy : padded(busy, kBusySlotsColumnWidth);
     if (found == oldest_test_by_worker.end()) {
@@ -262,14 +264,14 @@ std::string ScreenFormatter::status_area(Instant now) const {
   const std::string separator = is_narrow ? "  " : ", ";
   std::string text = progress_bar(now) + "  ";
   if (run_.planned_tests() == 0) {
-    text += std::to_string(run_.files_done()) + " of " + format_file_count(run_) + separator +
-            humanize(ledger.records().size(), "test");
+    text += str_format("{} of {}{}{}", run_.files_done(), format_file_count(run_), separator,
+                       humanize(ledger.records().size(), "test"));
   } else {
     text +=
         humanize(ledger.done_count()) + (is_narrow ? "/" : " of ") + humanize(run_.planned_tests());
   }
   if (ledger.failures() > 0) {
-    text += separator + humanize(ledger.failures()) + " failed";
+    text += str_format("{}{} failed", separator, humanize(ledger.failures()));
   }
   const std::string left = time_left(now);
   if (!left.empty()) {
@@ -298,14 +300,14 @@ std::string ScreenFormatter::status_area(Instant now) const {
 
 std::string ScreenFormatter::progress_line(Instant now) const {
   const TestLedger& ledger = run_.ledger();
-  std::string text =
-      "quorate: after " + humanize(now - started_at_) + ": " + humanize(ledger.done_count()) +
-      (run_.planned_tests() == 0 ? "" : " of " + humanize(run_.planned_tests())) + " done";
+  std::string text = str_format(
+      "quorate: after {}: {}{} done", humanize(now - started_at_), humanize(ledger.done_count()),
+      run_.planned_tests() == 0 ? "" : " of " + humanize(run_.planned_tests()));
   if (ledger.failures() > 0) {
-    text += ", " + humanize(ledger.failures()) + " failed";
+    text += str_format(", {} failed", humanize(ledger.failures()));
   }
   const std::string left = time_left(now);
-  return text + (left.empty() ? "" : ", about " + left) + "\n";
+  return str_format("{}{}\n", text, left.empty() ? "" : ", about " + left);
 }
 
 std::string format_counts(const TestLedger& ledger) {
@@ -327,7 +329,7 @@ std::string format_counts(const TestLedger& ledger) {
       if (!text.empty()) {
         text += ", ";
       }
-      text += humanize(count) + " " + word;
+      text += str_format("{} {}", humanize(count), word);
     }
   }
   return text.empty() ? "no test ran" : text;
@@ -340,14 +342,14 @@ std::string ScreenFormatter::failures_section() const {
     if (!record.has_failed() || ++shown > kListedFailuresMax) {
       continue;
     }
-    text += label("FAILED", Colour::kRed) + strip_control_codes(record.name) + "\n";
+    text += str_format("{}{}\n", label("FAILED", Colour::kRed), strip_control_codes(record.name));
     if (tty_.is_terminal && shown <= kDetailedFailuresMax) {
       text += indented(record.report().detail, kLabelWidth);
     }
   }
   if (shown > kListedFailuresMax) {
-    text += std::string(kLabelWidth, ' ') + "and " + humanize(shown - kListedFailuresMax) +
-            " more: quorate test results --failed\n";
+    text += str_format("{}and {} more: quorate test results --failed\n",
+                       std::string(kLabelWidth, ' '), humanize(shown - kListedFailuresMax));
   }
   return text;
 }
@@ -356,7 +358,8 @@ std::string ScreenFormatter::flaky_section() const {
   std::string text;
   for (const TestResultRecord& record : run_.ledger().records()) {
     if (record.is_flaky()) {
-      text += label("flaky", Colour::kYellow) + strip_control_codes(record.name) + "\n";
+      text +=
+          str_format("{}{}\n", label("flaky", Colour::kYellow), strip_control_codes(record.name));
     }
   }
   return text;
@@ -374,28 +377,32 @@ std::string ScreenFormatter::slowest_section() const {
   if (slowest == nullptr) {
     return "";
   }
-  return label("slowest", Colour::kGrey) + humanize(slowest->report().duration) + "  " +
-         strip_control_codes(slowest->name) + "\n";
+  return str_format("{}{}  {}\n", label("slowest", Colour::kGrey),
+                    humanize(slowest->report().duration), strip_control_codes(slowest->name));
 }
 
 std::string ScreenFormatter::summary(Instant now) const {
   const TestLedger& ledger = run_.ledger();
   const bool is_complete = run_.is_complete();
-  std::string headline = format_counts(ledger) + ", in " + humanize(now - started_at_);
+  std::string headline =
+      str_format("{}, in {}", format_counts(ledger), humanize(now - started_at_));
   if (!is_complete) {
-    headline +=
-        "; " + humanize(ledger.done_count()) + " of " + humanize(ledger.records().size()) + " ran";
+    headline += str_format("; {} of {} ran", humanize(ledger.done_count()),
+                           humanize(ledger.records().size()));
   }
   const bool all_passed = ledger.failures() == 0 && is_complete;
-  std::string text = (all_passed ? colourize(headline, Colour::kGreen) : headline) + "\n" +
-                     failures_section() + flaky_section();
+  std::string text =
+      str_format("{}\n{}{}", all_passed ? colourize(headline, Colour::kGreen) : headline,
+                 failures_section(), flaky_section());
   for (const WorkerState& worker : run_.workers()) {
     if (worker.is_lost) {
-      text += label("lost", Colour::kYellow) + strip_control_codes(worker.name) + "\n";
+      text +=
+          str_format("{}{}\n", label("lost", Colour::kYellow), strip_control_codes(worker.name));
     }
   }
   if (ledger.failures() > 0) {
-    text += slowest_section() + label("again", Colour::kGrey) + "quorate test --last-failed\n";
+    text += str_format("{}{}quorate test --last-failed\n", slowest_section(),
+                       label("again", Colour::kGrey));
   }
   if (!is_complete) {
     text += label("rest", Colour::kGrey) + "quorate test rerun\n";

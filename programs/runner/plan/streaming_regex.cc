@@ -4,6 +4,8 @@
 #include <string>
 #include <utility>
 
+#include "base/format.h"
+
 namespace quorate::runner {
 namespace {
 
@@ -116,7 +118,7 @@ class RegexCompiler {
       return inner;
     }
     if (is_repetition(c)) {
-      error_ = std::string("nothing to repeat before '") + c + "'";
+      error_ = str_format("nothing to repeat before '{}'", c);
       return {};
     }
     if (c == '^' || c == '$') {

@@ -5,6 +5,7 @@
 #include <array>
 #include <vector>
 
+#include "base/format.h"
 #include "programs/runner/plan/words.h"
 
 namespace quorate::runner {
@@ -100,10 +101,9 @@ uint32_t shell_exit_code(const ProcessExit& process_exit) {
 
 std::string describe(const ProcessExit& process_exit) {
   if (process_exit.signal == 0) {
-    return "exit code " + std::to_string(process_exit.exit_code);
+    return str_format("exit code {}", process_exit.exit_code);
   }
-  return "signal " + std::to_string(process_exit.signal) + " (" +
-         std::string(name_of_signal(process_exit.signal)) + ")";
+  return str_format("signal {} ({})", process_exit.signal, name_of_signal(process_exit.signal));
 }
 
 void apply_verdict_rules(const VerdictRules& rules, const ProcessExit& process_exit,

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::runner {
@@ -16,7 +17,7 @@ bool is_utf8_continuation(char byte) { return (static_cast<uint8_t>(byte) & 0xC0
 
 std::string format_decimal(int64_t whole, int64_t fraction, size_t digits) {
   std::string text = std::to_string(fraction);
-  return std::to_string(whole) + "." + std::string(digits - text.size(), '0') + text;
+  return str_format("{}.{}{}", whole, std::string(digits - text.size(), '0'), text);
 }
 
 // Returns the position after the whole escape sequence that begins at `at`.
@@ -55,7 +56,7 @@ std::string humanize(uint64_t count) {
 }
 
 std::string humanize(uint64_t count, std::string_view noun) {
-  return humanize(count) + " " + std::string(noun) + (count == 1 ? "" : "s");
+  return str_format("{} {}{}", humanize(count), noun, count == 1 ? "" : "s");
 }
 
 std::string humanize(Duration duration) {
@@ -69,14 +70,13 @@ std::string humanize(Duration duration) {
     return format_decimal(tenths / 10, tenths % 10, 1) + " s";
   }
   if (seconds < kSecondsPerMinute) {
-    return std::to_string(seconds) + " s";
+    return str_format("{} s", seconds);
   }
   if (seconds < kSecondsPerHour) {
-    return std::to_string(seconds / kSecondsPerMinute) + " min " +
-           std::to_string(seconds % kSecondsPerMinute) + " s";
+    return str_format("{} min {} s", seconds / kSecondsPerMinute, seconds % kSecondsPerMinute);
   }
-  return std::to_string(seconds / kSecondsPerHour) + " h " +
-         std::to_string(seconds % kSecondsPerHour / kSecondsPerMinute) + " min";
+  return str_format("{} h {} min", seconds / kSecondsPerHour,
+                    seconds % kSecondsPerHour / kSecondsPerMinute);
 }
 
 std::string format_seconds(Duration duration) {

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/sim/workloads/blocking_pop_workload.h"
 
+#include "base/format.h"
+
 namespace quorate::sim {
 namespace {
 
@@ -122,8 +124,7 @@ void BlockingPopWorkload::on_job(const Delivery& delivery, const Delivery& previ
   // late, so report a violation only if the pop was sent after the job was acknowledged.
   const auto acknowledged = acknowledged_at_.find(delivery.job);
   if (acknowledged != acknowledged_at_.end() && acknowledged->second < delivery.sent_at) {
-    report_violation("job " + std::to_string(delivery.job) +
-                     " was delivered after it was acknowledged");
+    report_violation(str_format("job {} was delivered after it was acknowledged", delivery.job));
   }
   world_.count(delivered_.insert(delivery.job).second ? "redis_job_delivered"
                                                       : "redis_job_delivered_again");

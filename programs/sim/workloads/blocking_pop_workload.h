@@ -16,6 +16,7 @@
 #include <string>
 #include <vector>
 
+#include "base/format.h"
 #include "programs/sim/workloads/redis_keyspace.h"
 #include "programs/sim/world/workload.h"
 
@@ -29,7 +30,7 @@ class BlockingPopWorkload final : public Workload {
   void start() override;
   [[nodiscard]] bool idle() override;
   [[nodiscard]] std::string describe_unfinished() override {
-    return "job " + std::to_string(undelivered_.begin()->first) + " was never delivered";
+    return str_format("job {} was never delivered", undelivered_.begin()->first);
   }
 
  private:

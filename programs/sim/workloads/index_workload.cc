@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <memory>
 
+#include "base/format.h"
 #include "kv/verbs/index_key.h"
 #include "kv/verbs/json_field.h"
 
@@ -246,9 +247,9 @@ void IndexWorkload::record_hits(IndexScanComparison& comparison, const Status& s
     const std::string sort_key = encode_field(hit.item.value, comparison.index) + key;
     comparison.lookup_keys.push_back(sort_key);
     if (hit.sort_key != sort_key) {
-      report_violation("the index " + comparison.index + " returned " + key +
-                       " under a value that the document does not have: " +
-                       std::string(hit.item.value.substr(0, 40)));
+      report_violation(
+          str_format("the index {} returned {} under a value that the document does not have: {}",
+                     comparison.index, key, hit.item.value.substr(0, 40)));
     }
   }
 }
@@ -267,9 +268,8 @@ void IndexWorkload::end_comparison(const IndexScanComparison& comparison) {
     return;
   }
   if (std::min(comparison.lookup_revision, comparison.scan_revision) < comparison.min_revision) {
-    report_violation("a read at revision " + std::to_string(comparison.scan_revision.value()) +
-                     " began after revision " + std::to_string(comparison.min_revision.value()) +
-                     " was acknowledged");
+    report_violation(str_format("a read at revision {} began after revision {} was acknowledged",
+                                comparison.scan_revision, comparison.min_revision));
   }
   check_unique(comparison);
   if (comparison.lookup_revision != comparison.scan_revision) {
@@ -281,11 +281,10 @@ void IndexWorkload::end_comparison(const IndexScanComparison& comparison) {
   }
   std::sort(expected.begin(), expected.end());
   if (comparison.lookup_keys != expected) {
-    report_violation("at revision " + std::to_string(comparison.lookup_revision.value()) +
-                     " the index " + comparison.index + " has " +
-                     std::to_string(comparison.lookup_keys.size()) +
-                     " documents, which differ from the " + std::to_string(expected.size()) +
-                     " found by a scan");
+    report_violation(str_format(
+        "at revision {} the index {} has {} documents, which differ from the {} found by a scan",
+        comparison.lookup_revision, comparison.index, comparison.lookup_keys.size(),
+        expected.size()));
   }
   world_.count("index_compared");
   did_final_comparison_ = did_final_comparison_ || stopped_;
@@ -300,7 +299,7 @@ void IndexWorkload::check_unique(const IndexScanComparison& comparison) {
   std::set<std::string> badges;
   for (const Document& document : comparison.scanned_documents) {
     if (!badges.insert(encode_field(document.second, kBadgeField)).second) {
-      report_violation("the unique field 'badge' of " + document.first + " is a duplicate");
+      report_violation(str_format("the unique field 'badge' of {} is a duplicate", document.first));
     }
   }
 }
@@ -329,9 +328,9 @@ void IndexWorkload::on_changes(const state::ReadMode& mode, const Status& status
   }
   if (status.code() == Code::kInvalidArgument &&
       mode.consistency != state::Consistency::kEventual) {
-    report_violation(
-        "revision " + std::to_string(watched_through_.value()) +
-        " was observed earlier, but the server now rejects a watch from that revision");
+    report_violation(str_format(
+        "revision {} was observed earlier, but the server now rejects a watch from that revision",
+        watched_through_));
   }
   if (!status.ok()) {
     return;
@@ -339,9 +338,8 @@ void IndexWorkload::on_changes(const state::ReadMode& mode, const Status& status
   Revision last = watched_through_;
   for (const kv::Change& change : list.changes) {
     if (change.revision <= last || change.revision > list.resume_after) {
-      report_violation("a watch is out of order: it went from revision " +
-                       std::to_string(last.value()) + " to " +
-                       std::to_string(change.revision.value()));
+      report_violation(str_format("a watch is out of order: it went from revision {} to {}", last,
+                                  change.revision));
     }
     last = change.revision;
     received_changes_[change.revision] = {std::string(change.key), std::string(change.value)};
@@ -358,12 +356,10 @@ void IndexWorkload::check_no_missed_changes(Revision from, Revision through) {
        write != acknowledged_writes_.end() && write->first <= through; ++write) {
     const auto seen = received_changes_.find(write->first);
     if (seen == received_changes_.end() || seen->second != write->second) {
-      report_violation("the watch " +
-                       std::string(seen == received_changes_.end()
-                                       ? "missed the"
-                                       : "saw a wrong key or value for the") +
-                       " write of " + write->second.first + " at revision " +
-                       std::to_string(write->first.value()));
+      report_violation(str_format(
+          "the watch {} write of {} at revision {}",
+          seen == received_changes_.end() ? "missed the" : "saw a wrong key or value for the",
+          write->second.first, write->first));
     }
   }
 }
@@ -397,9 +393,9 @@ bool IndexWorkload::idle() {
 }
 
 std::string IndexWorkload::describe_unfinished() {
-  return std::string(did_final_comparison_ ? "" : "no index has been compared with a scan; ") +
-         "the watch is at revision " + std::to_string(watched_through_.value()) + " of " +
-         std::to_string(newest_revision_.value());
+  return str_format("{}the watch is at revision {} of {}",
+                    did_final_comparison_ ? "" : "no index has been compared with a scan; ",
+                    watched_through_, newest_revision_);
 }
 
 }  // namespace quorate::sim

@@ -5,6 +5,8 @@
 #include <deque>
 #include <set>
 
+#include "base/format.h"
+
 namespace quorate::sim {
 namespace {
 
@@ -23,7 +25,7 @@ bool is_key_change(Kind kind) {
   return kind == Kind::kPut || kind == Kind::kDelete || kind == Kind::kExpire;
 }
 
-std::string at_revision(uint64_t revision) { return " at revision " + std::to_string(revision); }
+std::string at_revision(uint64_t revision) { return str_format(" at revision {}", revision); }
 
 }  // namespace
 
@@ -73,7 +75,7 @@ std::string KvChecker::check() const {
     }
     const std::string problem = check(history->second, group);
     if (!problem.empty()) {
-      return "store of group " + std::to_string(id.value()) + ": " + problem;
+      return str_format("store of group {}: {}", id, problem);
     }
   }
   return "";
@@ -116,14 +118,14 @@ std::string KvChecker::apply_change(CheckContext& context, uint64_t revision) co
   const auto old_entry = context.keys.find(event.key);
   if (event.kind == Kind::kExpire &&
       (old_entry == context.keys.end() || old_entry->second.expires > event.applied_at)) {
-    return event.key + " expired early" + at_revision(revision);
+    return str_format("{} expired early{}", event.key, at_revision(revision));
   }
   if (event.kind == Kind::kExpire) {
     const Duration ttl = old_entry->second.ttl;
     const Duration age = event.seen_at - document_of(old_entry->second.value).created_at;
     if (age < ttl - ttl / kSlewRateDivisor - kEarlyExpirySlack) {
-      return event.key + " expired far too early, after " + std::to_string(age.millis()) + " of " +
-             std::to_string(ttl.millis()) + " ms" + at_revision(revision);
+      return str_format("{} expired far too early, after {} of {} ms{}", event.key, age.millis(),
+                        ttl.millis(), at_revision(revision));
     }
   }
   if (old_entry != context.keys.end()) {
@@ -155,8 +157,8 @@ std::string KvChecker::check_put(const CheckContext& context, uint64_t revision)
   for (const auto& [key, live] : context.keys) {
     if (value.owner && document_of(live.value).owner == value.owner &&
         live.expires > event.applied_at) {
-      return key + " and " + event.key + " have the same value in a unique index" +
-             at_revision(revision);
+      return str_format("{} and {} have the same value in a unique index{}", key, event.key,
+                        at_revision(revision));
     }
   }
   if (context.keys.size() >= keys_max_) {
@@ -178,8 +180,8 @@ std::string KvChecker::check_put(const CheckContext& context, uint64_t revision)
 std::string KvChecker::check(const CheckContext& context, const ObservedLookup& lookup) const {
   const std::string name = lookup.uses_unique_index ? "the unique index" : "an index";
   if (lookup.revision < lookup.min_revision) {
-    return name + " was read" + at_revision(lookup.revision) +
-           ", older than the required revision " + std::to_string(lookup.min_revision);
+    return str_format("{} was read{}, older than the required revision {}", name,
+                      at_revision(lookup.revision), lookup.min_revision);
   }
   std::set<std::string> seen;
   // The replica had applied this revision, so its clock was at least at the revision's timestamp.
@@ -189,15 +191,16 @@ std::string KvChecker::check(const CheckContext& context, const ObservedLookup& 
   for (const LookupHit& hit : lookup.hits) {
     const auto live = context.keys.find(hit.key);
     if (!seen.insert(hit.key).second) {
-      return name + " has " + hit.key + " twice" + at_revision(lookup.revision);
+      return str_format("{} has {} twice{}", name, hit.key, at_revision(lookup.revision));
     }
     if (live == context.keys.end() || live->second.value != hit.value ||
         live->second.mod_revision != hit.mod_revision) {
-      return name + " shows " + hit.key + " with a wrong value or revision" +
-             at_revision(lookup.revision);
+      return str_format("{} shows {} with a wrong value or revision{}", name, hit.key,
+                        at_revision(lookup.revision));
     }
     if (live->second.expires <= now) {
-      return name + " shows " + hit.key + ", which had expired," + at_revision(lookup.revision);
+      return str_format("{} shows {}, which had expired,{}", name, hit.key,
+                        at_revision(lookup.revision));
     }
   }
   for (const auto& [key, live] : context.keys) {
@@ -214,8 +217,8 @@ std::string KvChecker::check(const CheckContext& context, const ObservedLookup& 
 
 std::string KvChecker::check(const CheckContext& context, const ObservedWrite& observed_write) {
   if (observed_write.revision == 0 || observed_write.revision > context.history.events.size()) {
-    return observed_write.key + " was written" + at_revision(observed_write.revision) +
-           ", which does not exist";
+    return str_format("{} was written{}, which does not exist", observed_write.key,
+                      at_revision(observed_write.revision));
   }
   const CommittedChange& event = context.history.events[observed_write.revision - 1];
   const bool is_same = event.in_test_keyspace && event.key == observed_write.key &&
@@ -223,28 +226,32 @@ std::string KvChecker::check(const CheckContext& context, const ObservedWrite& o
   if (is_same) {
     return "";
   }
-  return observed_write.key + " was not written" + at_revision(observed_write.revision);
+  return str_format("{} was not written{}", observed_write.key,
+                    at_revision(observed_write.revision));
 }
 
 std::string KvChecker::check(const CheckContext& context, const ObservedRead& read) {
   if (read.mod_revision > context.history.events.size()) {
-    return read.key + " was read" + at_revision(read.mod_revision) + ", which does not exist";
+    return str_format("{} was read{}, which does not exist", read.key,
+                      at_revision(read.mod_revision));
   }
   if (read.mod_revision != 0) {
     const CommittedChange& event = context.history.events[read.mod_revision - 1];
     if (!event.in_test_keyspace || event.key != read.key || event.value != read.value) {
-      return read.key + " was read with a value that it did not have" +
-             at_revision(read.mod_revision);
+      return str_format("{} was read with a value that it did not have{}", read.key,
+                        at_revision(read.mod_revision));
     }
     const Stamp start_stamp =
         read.min_revision == 0 ? Stamp() : context.history.events[read.min_revision - 1].applied_at;
     if (event.expires <= std::max(start_stamp, read.start_stamp)) {
-      return read.key + " was read after it had expired" + at_revision(read.min_revision);
+      return str_format("{} was read after it had expired{}", read.key,
+                        at_revision(read.min_revision));
     }
     const Duration ttl = ttl_of(event);
     if (ttl > Duration() &&
         read.started_at > event.seen_at + ttl + ttl / (kSlewRateDivisor - 1) + kLateExpirySlack) {
-      return read.key + " was read long after it had expired" + at_revision(read.min_revision);
+      return str_format("{} was read long after it had expired{}", read.key,
+                        at_revision(read.min_revision));
     }
   }
   // Check for a stale read. The read had to see all changes up to revision `read.floor`, so none of
@@ -263,7 +270,8 @@ std::string KvChecker::check(const CheckContext& context, const ObservedRead& re
       if (!is_stale) {
         return "";
       }
-      return read.key + " had a stale read that missed the change" + at_revision(revision);
+      return str_format("{} had a stale read that missed the change{}", read.key,
+                        at_revision(revision));
     }
   }
   return "";
@@ -285,9 +293,9 @@ std::string KvChecker::check(const CheckContext& context, const UniqueViolation&
       }
     }
   }
-  return violation.key +
-         " was rejected as a duplicate, but no other key had its value between revisions " +
-         std::to_string(violation.min_revision) + " and " + std::to_string(max_revision);
+  return str_format(
+      "{} was rejected as a duplicate, but no other key had its value between revisions {} and {}",
+      violation.key, violation.min_revision, max_revision);
 }
 
 std::string KvChecker::check(const CheckContext& context, const ObservedWatch& watch) {
@@ -301,12 +309,12 @@ std::string KvChecker::check(const CheckContext& context, const ObservedWatch& w
       continue;
     }
     if (next == watch.changes.size() || watch.changes[next].revision != revision) {
-      return "a watch did not report " + event.key + at_revision(revision) + " in order";
+      return str_format("a watch did not report {}{} in order", event.key, at_revision(revision));
     }
     const ObservedChange& received = watch.changes[next++];
     if (received.key != event.key || received.kind != event.kind || received.value != event.value) {
-      return "a watch reported " + received.key + at_revision(revision) +
-             " with a wrong key, kind or value";
+      return str_format("a watch reported {}{} with a wrong key, kind or value", received.key,
+                        at_revision(revision));
     }
   }
   if (next == watch.changes.size()) {

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "kv/verbs/index_key.h"
 
 namespace quorate::sim {
@@ -362,9 +363,9 @@ void KvWorkload::acquire_rate_token(Client& client, kv::Api& api) {
         }
         world_.count(result->allowed ? "store_token" : "store_no_token");
         if (rate_bucket.allowed > kBurst || (!result->allowed && rate_bucket.sent <= kBurst)) {
-          report_violation("a rate limiter with a burst of " + std::to_string(kBurst) + " gave " +
-                           std::to_string(rate_bucket.allowed) + " tokens for " +
-                           std::to_string(rate_bucket.sent) + " requests");
+          report_violation(
+              str_format("a rate limiter with a burst of {} gave {} tokens for {} requests", kBurst,
+                         rate_bucket.allowed, rate_bucket.sent));
         }
       });
 }
@@ -523,8 +524,7 @@ void KvWorkload::on_watch_end(Watcher& watcher, const Status& status) {
     watcher.watch.prefix = watcher.prefix;
     watcher.started = false;
   } else if (info_of(status.code()).retry == RetrySafety::kNo) {
-    report_violation("watcher " + std::to_string(watcher.number) +
-                     " is refused: " + status.to_string());
+    report_violation(str_format("watcher {} is refused: {}", watcher.number, status.to_string()));
   }
 }
 
@@ -556,14 +556,13 @@ bool KvWorkload::idle() { return describe_unfinished().empty(); }
 std::string KvWorkload::describe_unfinished() {
   for (const Client& client : clients_) {
     if (client.busy) {
-      return "a client at node " + std::to_string(client.node.value());
+      return str_format("a client at node {}", client.node);
     }
   }
   for (const Watcher& watcher : watchers_) {
     if (!watcher.started ||
         watcher.watch.through_revision < checker_.newest_revision(watcher.group)) {
-      return "watcher " + std::to_string(watcher.number) + " at node " +
-             std::to_string(watcher.node.value());
+      return str_format("watcher {} at node {}", watcher.number, watcher.node);
     }
   }
   return "";

@@ -5,6 +5,7 @@
 #include <iterator>
 #include <utility>
 
+#include "base/format.h"
 #include "kv/verbs/commands.h"
 
 namespace quorate::sim {
@@ -35,17 +36,17 @@ void FencingChecker::on_written(const LockKey& lock, Token token, Revision revis
   const bool is_below_next =
       std::next(position) == tokens_by_revision.end() || token <= std::next(position)->second;
   if ((!is_above_previous || !is_below_next) && first_violation_.empty()) {
-    first_violation_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
-                       " was accepted out of order, at revision " +
-                       std::to_string(revision.value());
+    first_violation_ = str_format("the token {} of {} was accepted out of order, at revision {}",
+                                  token, lock.second, revision);
   }
 }
 
 void FencingChecker::on_write_rejected(const LockKey& lock, Token token) {
   world_.count("lock_fenced_off");
   if (token >= resources_[lock].max_sent_token && first_violation_.empty()) {
-    first_violation_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
-                       " was rejected although no newer token was used for that lock";
+    first_violation_ =
+        str_format("the token {} of {} was rejected although no newer token was used for that lock",
+                   token, lock.second);
   }
 }
 
@@ -255,8 +256,8 @@ void LockWorkload::on_heartbeat(Client& client, uint32_t domain, Instant sent_at
 void LockWorkload::check_lease(const Client& client, uint32_t domain, Instant sent_at) {
   for (const HeldLock& held : client.held) {
     if (held.key.first == domain && held.granted_at <= sent_at && believes_held(client, held)) {
-      report_violation(client.owner + " lost " + held.key.second + " of domain " +
-                       std::to_string(domain) + " before its lease expired");
+      report_violation(str_format("{} lost {} of domain {} before its lease expired", client.owner,
+                                  held.key.second, domain));
     }
   }
 }
@@ -287,8 +288,8 @@ void LockWorkload::check_exclusion(const Client& client, const HeldLock& held) {
       const bool is_conflict = is_exclusive(held.mode) || is_exclusive(other_lock.mode);
       if (&other != &client && other_lock.key == held.key && is_conflict &&
           believes_held(other, other_lock)) {
-        report_violation(client.owner + " and " + other.owner + " both hold " + held.key.second +
-                         " of domain " + std::to_string(held.key.first));
+        report_violation(str_format("{} and {} both hold {} of domain {}", client.owner,
+                                    other.owner, held.key.second, held.key.first));
       }
     }
   }
@@ -497,11 +498,12 @@ void LockWorkload::on_granted(Client& client, Token token) {
   }
   renew(client, domain, client.sent_at);
   world_.count("lock_granted");
-  trace(client, "has token " + std::to_string(token.value()) + " of");
+  trace(client, str_format("has token {} of", token));
   for (const lock::Acquire::Item& item : client.request.items) {
     const LockKey key(domain, std::string(item.name));
     if (is_new_token && token <= client.token_floors[key]) {
-      report_violation(client.owner + " got a token for " + key.second + " that is not the newest");
+      report_violation(
+          str_format("{} got a token for {} that is not the newest", client.owner, key.second));
     }
     Token& largest = observed_tokens_[key].largest;
     largest = std::max(largest, token);
@@ -536,8 +538,7 @@ bool LockWorkload::record_and_check_grant(const Client& client, Token token) {
 void LockWorkload::check_fairness(const Client& client, Token token) {
   for (const auto& [number, other_lock] : client.overtakers) {
     if (other_lock < token) {
-      report_violation("c" + std::to_string(number) + " overtook " + client.owner +
-                       ", which was queued first");
+      report_violation(str_format("c{} overtook {}, which was queued first", number, client.owner));
     }
   }
   if (client.is_upgrade) {
@@ -628,8 +629,8 @@ std::string LockWorkload::describe_unfinished() {
         state == nullptr ? lock::LockStats()
                          : std::get<lock::LockStats>(state->query(lock::Stats{}, Stamp()));
     if (stats.owners + stats.locks != 0 && !has_fault("jump")) {
-      return "group " + std::to_string(number) + " still has " + std::to_string(stats.owners) +
-             " owners and " + std::to_string(stats.locks) + " locks of clients that are gone";
+      return str_format("group {} still has {} owners and {} locks of clients that are gone",
+                        number, stats.owners, stats.locks);
     }
   }
   return "";
@@ -646,8 +647,7 @@ void LockWorkload::trace(const Client& client, const std::string& message) {
       text += " (shared)";
     }
   }
-  world_.trace(client.node,
-               text + " in domain " + std::to_string(client.request.owner.domain.value()));
+  world_.trace(client.node, str_format("{} in domain {}", text, client.request.owner.domain));
 }
 
 // ---- checks that use the state of the replicas --------------------------------------------------
@@ -774,7 +774,7 @@ void LockWorkload::check_domain(const DeadlockOracle& oracle) {
     report_violation(owner + " waits for a lock that is available");
   }
   for (const std::string& owner : oracle.stuck_owners()) {
-    report_violation("a deadlock within one lock domain involves " + owner + " and others");
+    report_violation(str_format("a deadlock within one lock domain involves {} and others", owner));
   }
 }
 
@@ -789,7 +789,7 @@ void LockWorkload::check_cycles(const std::set<std::string>& owners) {
     stuck_since[key] = found == stuck_since_.end() ? world_.now() : found->second;
     if (cluster_.plan().faults.empty() && cluster_.plan().zone_round_trips.empty() &&
         world_.now() - stuck_since[key] > kDeadlockResolveTimeout) {
-      report_violation("a deadlock involving " + owner + " was not resolved in time");
+      report_violation(str_format("a deadlock involving {} was not resolved in time", owner));
     }
   }
   stuck_since_ = std::move(stuck_since);
@@ -803,7 +803,8 @@ void LockWorkload::check_deadlock_error(const Client& client, const Status& stat
     return;  // the deadlock was real, even if this client was never seen queued
   }
   if (waited) {
-    report_violation(client.owner + " got a false deadlock error: " + status.message());
+    report_violation(
+        str_format("{} got a false deadlock error: {}", client.owner, status.message()));
   } else {
     check_immediate_deadlock(client, status, origin);
   }
@@ -828,8 +829,8 @@ void LockWorkload::check_immediate_deadlock(const Client& client, const Status& 
   }
   oracle.add_hypothetical_wait(client.request, client.is_upgrade);
   if (!oracle.stuck_owners().contains(client.owner)) {
-    report_violation(client.owner + " got a deadlock error for a wait that would not deadlock: " +
-                     status.message());
+    report_violation(str_format("{} got a deadlock error for a wait that would not deadlock: {}",
+                                client.owner, status.message()));
   }
 }
 

@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace quorate::sim {
 namespace {
 
@@ -50,7 +52,7 @@ std::string PubSubWorkload::describe_unfinished() {
         continue;
       }
       if (subscription.state != Subscription::State::kActive) {
-        return "a subscriber of " + channel.name + " gets no confirmation";
+        return str_format("a subscriber of {} gets no confirmation", channel.name);
       }
       if (std::string gap = find_gap(channel, subscription, channel.is_acknowledged.size());
           !gap.empty()) {
@@ -170,7 +172,8 @@ void PubSubWorkload::on_push(Subscriber& subscriber, const RedisReply& push) {
     subscription.state = State::kActive;
     subscription.begin = channel.is_acknowledged.size();
   } else {
-    report_violation("a subscriber of " + channel.name + " received an unexpected " + kind);
+    report_violation(
+        str_format("a subscriber of {} received an unexpected {}", channel.name, kind));
   }
 }
 
@@ -179,7 +182,7 @@ void PubSubWorkload::on_push(Subscriber& subscriber, const RedisReply& push) {
 // unknown, its message may arrive at any later time, or never.
 void PubSubWorkload::on_message(const Channel& channel, Subscription& subscription, size_t number) {
   world_.count("redis_message");
-  const std::string message = "message " + std::to_string(number) + " of " + channel.name;
+  const std::string message = str_format("message {} of {}", number, channel.name);
   if (number >= channel.is_acknowledged.size() || !subscription.received.insert(number).second) {
     return report_violation(message + " was received more often than it was sent");
   }
@@ -198,7 +201,7 @@ std::string PubSubWorkload::find_gap(const Channel& channel, const Subscription&
                                      size_t end) {
   for (size_t number = subscription.begin; number < end; ++number) {
     if (channel.is_acknowledged[number] && !subscription.received.contains(number)) {
-      return "a subscriber has missed message " + std::to_string(number) + " of " + channel.name;
+      return str_format("a subscriber has missed message {} of {}", number, channel.name);
     }
   }
   return "";

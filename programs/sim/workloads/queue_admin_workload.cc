@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/sim/workloads/queue_admin_workload.h"
 
+#include "base/format.h"
+
 namespace quorate::sim {
 namespace {
 
@@ -73,8 +75,8 @@ void QueueAdminWorkload::on_response(const Result<Answer>& answer) {
   }
   const bool is_final = info_of(answer.status().code()).retry == RetrySafety::kNo;
   if (is_final && all_outcomes_known_) {
-    return report_violation("a request about " + queue_ +
-                            " was refused: " + answer.status().to_string());
+    return report_violation(
+        str_format("a request about {} was refused: {}", queue_, answer.status().to_string()));
   }
   all_outcomes_known_ = false;
   if (is_final) {
@@ -100,10 +102,10 @@ void QueueAdminWorkload::on_response(const Result<queue::QueueDetails>& details)
   }
   if (!is_expected) {
     return report_violation(
-        "after step " + std::to_string(static_cast<int>(step_)) + ", " + queue_ +
-        (details.ok() ? " has " + std::to_string(details->counts.waiting) + " messages in " +
-                            std::to_string(details->settings.partitions) + " partitions"
-                      : " cannot be read: " + details.status().to_string()));
+        str_format("after step {}, {}{}", static_cast<int>(step_), queue_,
+                   details.ok() ? str_format(" has {} messages in {} partitions",
+                                             details->counts.waiting, details->settings.partitions)
+                                : " cannot be read: " + details.status().to_string()));
   }
   advance();
 }

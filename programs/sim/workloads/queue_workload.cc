@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace quorate::sim {
 namespace {
 
@@ -180,7 +182,7 @@ void QueueWorkload::on_consumed(uint32_t client, size_t queue_index, Token token
 void QueueWorkload::check_delivery(TrackedMessage& message, const queue::MessageView& view,
                                    Index log_index) {
   world_.count(view.deliveries > 1 ? "queue_redelivered" : "queue_delivered");
-  const std::string name = "message " + std::to_string(message.number);
+  const std::string name = str_format("message {}", message.number);
   if (message.ack_index != Index() && message.ack_index < log_index) {
     report_violation(name + " was delivered after it was acknowledged");
   }
@@ -211,8 +213,8 @@ void QueueWorkload::check_order(const TrackedMessage& message) {
     const TrackedMessage& other = messages_.at(number);
     if (other.queue == message.queue && other.key == message.key && !other.id.none() &&
         other.id < message.id) {
-      report_violation("message " + std::to_string(message.number) + " overtook message " +
-                       std::to_string(number) + " with the same key");
+      report_violation(
+          str_format("message {} overtook message {} with the same key", message.number, number));
     }
   }
 }
@@ -273,7 +275,7 @@ void QueueWorkload::acknowledge(const LeasedMessage& leased) {
 void QueueWorkload::on_acknowledged(const LeasedMessage& leased, Index log_index) {
   world_.count("queue_acknowledged");
   TrackedMessage& message = messages_.at(leased.message);
-  const std::string name = "message " + std::to_string(message.number);
+  const std::string name = str_format("message {}", message.number);
   if (message.ack_index != Index()) {
     report_violation(name + " was acknowledged twice");
   }
@@ -341,17 +343,17 @@ uint64_t QueueWorkload::messages_left_in(std::string_view name) {
 std::string QueueWorkload::describe_unfinished() {
   for (const auto& [number, message] : messages_) {
     if (!message.is_accepted) {
-      return "message " + std::to_string(number) + " was never accepted by its queue";
+      return str_format("message {} was never accepted by its queue", number);
     }
   }
   for (const std::string_view name : kQueueNames) {
     if (const uint64_t remaining = messages_left_in(name); remaining != 0) {
-      return std::string(name) + " still has " + std::to_string(remaining) + " messages";
+      return str_format("{} still has {} messages", name, remaining);
     }
   }
   for (const auto& [number, message] : messages_) {
     if (unacknowledged_.contains(number)) {
-      return "message " + std::to_string(number) + " was accepted and then lost";
+      return str_format("message {} was accepted and then lost", number);
     }
   }
   return "";

@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
+
 namespace quorate::sim {
 namespace {
 
@@ -134,8 +136,8 @@ void RedisCacheWorkload::check_own_value(const Client& client, const RedisReply*
   }
   const int64_t number = leading_number(reply->text);
   if (number < client.last_acknowledged && !client.orphans.contains(number)) {
-    report_violation(client.key + " has the value of write " + reply->text + " after write " +
-                     std::to_string(client.last_acknowledged) + " was acknowledged");
+    report_violation(str_format("{} has the value of write {} after write {} was acknowledged",
+                                client.key, reply->text, client.last_acknowledged));
   }
 }
 

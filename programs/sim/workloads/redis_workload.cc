@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "kv/client/api.h"
 #include "redis/command.h"
 #include "state/volatile_group.h"
@@ -189,7 +190,8 @@ void RedisWorkload::run_operation(Client& client, uint32_t key) {
     const Status status = status_of(reply);
     const bool may_fail = !once_command.empty() && info_of(status.code()).retry != RetrySafety::kNo;
     if (reply != nullptr && !status.ok() && !may_fail) {
-      return report_violation("a command on " + key_names_[key] + " got an error: " + reply->text);
+      return report_violation(
+          str_format("a command on {} got an error: {}", key_names_[key], reply->text));
     }
     record(key, operation, reply);
     if (status.ok() && !once_command.empty()) {
@@ -255,8 +257,8 @@ void RedisWorkload::repeat_idempotent(Client& client, const Args& command,
         info_of(status_of(second_reply).code()).retry == RetrySafety::kNo) {
       world_.count("redis_repeated_by_key");
       if (second_reply->text != first_reply) {
-        report_violation("a script replied " + first_reply + ", and then " + second_reply->text +
-                         " to ONCE");
+        report_violation(str_format("a script replied {}, and then {} to ONCE", first_reply,
+                                    second_reply->text));
       }
     }
     schedule_next(client);
@@ -298,7 +300,8 @@ int64_t RedisWorkload::value_from_reply(uint32_t key, const RedisReply& reply) {
     }
   }
   if (value < 0) {
-    report_violation(key_names_[key] + " was read in an intermediate state: " + reply.text);
+    report_violation(
+        str_format("{} was read in an intermediate state: {}", key_names_[key], reply.text));
   }
   return value;
 }
@@ -390,8 +393,8 @@ void RedisWorkload::send_pipeline(Client& client) {
                           info_of(status_of(reply).code()).retry != RetrySafety::kNo) {
                         return connection.reset();  // the later replies cannot be predicted
                       }
-                      report_violation("in a pipeline, " + next.command[0] + " replied '" +
-                                       reply->text + "' instead of '" + next.reply + "'");
+                      report_violation(str_format("in a pipeline, {} replied '{}' instead of '{}'",
+                                                  next.command[0], reply->text, next.reply));
                     });
   }
   connection.send_all({{"DEL", keys[0]}, {"DEL", keys[1]}},

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "kv/client/api.h"
 #include "programs/sim/world/register_machine.h"
 #include "service/cache/kv_rule.h"
@@ -425,8 +426,8 @@ void RegisterWorkload::on_reply(const AttemptId& attempt, const RedisReply* repl
     return on_result(*request, false, 0);
   }
   if (!status.ok() && info_of(status.code()).retry == RetrySafety::kNo) {
-    return report_violation("a command on " + key_names_[request->key] +
-                            " was refused: " + reply->text);
+    return report_violation(
+        str_format("a command on {} was refused: {}", key_names_[request->key], reply->text));
   }
   if (!status.ok()) {
     return on_failure(*request, status);
@@ -448,8 +449,8 @@ void RegisterWorkload::on_reply(const AttemptId& attempt, const RedisReply* repl
 
 void RegisterWorkload::on_failure(Request& request, const Status& status) {
   if (world_.tracing()) {
-    world_.trace(NodeId(), "key " + std::to_string(request.key) + " " +
-                               format_operation(request.op) + ": " + status.to_string());
+    world_.trace(NodeId(), str_format("key {} {}: {}", request.key, format_operation(request.op),
+                                      status.to_string()));
   }
   const RetrySafety retry_safety = info_of(status.code()).retry;
   if (request.op.kind == OpKind::kRead ||
@@ -479,7 +480,7 @@ void RegisterWorkload::on_result(Request& request, bool ok, int64_t value) {
   op.end = world_.now();
   ++completed_operations_;
   if (world_.tracing()) {
-    world_.trace(NodeId(), "key " + std::to_string(request.key) + " " + format_operation(op));
+    world_.trace(NodeId(), str_format("key {} {}", request.key, format_operation(op)));
   }
   if (request.mode.consistency == state::Consistency::kEventual) {
     world_.count("eventual_read");
@@ -549,8 +550,7 @@ void RegisterWorkload::start_final_reads() {
 
 std::string RegisterWorkload::describe_unfinished() {
   const Request& request = requests_.begin()->second;
-  return "register " + std::to_string(request.key) + " still waits for " +
-         format_operation(request.op);
+  return str_format("register {} still waits for {}", request.key, format_operation(request.op));
 }
 
 std::string RegisterWorkload::check() {
@@ -560,8 +560,7 @@ std::string RegisterWorkload::check() {
   for (uint32_t key = 0; key < histories_.size(); ++key) {
     const LinearizabilityResult verdict = check_linearizable(histories_[key]);
     if (verdict.kind == LinearizabilityResult::Kind::kViolated) {
-      return "register " + std::to_string(key) + " of group " +
-             std::to_string(group_of(key).value()) + ": " + verdict.explanation;
+      return str_format("register {} of group {}: {}", key, group_of(key), verdict.explanation);
     }
     if (verdict.kind == LinearizabilityResult::Kind::kUndecided) {
       ++undecided_histories_;
@@ -587,8 +586,7 @@ std::string RegisterWorkload::check_write_latency() const {
   if (limit == Duration() || slow_writes * 100 <= writes) {
     return "";
   }
-  return std::to_string(slow_writes) + " of " + std::to_string(writes) + " writes took more than " +
-         std::to_string(limit.millis()) + " ms";
+  return str_format("{} of {} writes took more than {} ms", slow_writes, writes, limit.millis());
 }
 
 }  // namespace quorate::sim

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::sim {
@@ -405,14 +406,14 @@ void StreamWorkload::record_observation(uint64_t number, const JobObservation& e
     }
     const JobObservation& before = other.log_index < event.log_index ? other : event;
     const JobObservation& after = other.log_index < event.log_index ? event : other;
-    const std::string label = job.name + " (script " + std::to_string(number) + ")";
+    const std::string label = str_format("{} (script {})", job.name, number);
     if (before.is_end) {
       report_violation(label + " was updated after it had ended");
     } else if (after.token < before.token) {
       report_violation(label + " accepted an update from a superseded worker");
     } else if (after.checkpoint < before.checkpoint) {
-      report_violation(label + " went back from checkpoint " + std::to_string(before.checkpoint) +
-                       " to " + std::to_string(after.checkpoint));
+      report_violation(str_format("{} went back from checkpoint {} to {}", label, before.checkpoint,
+                                  after.checkpoint));
     }
   }
   job.observations.push_back(event);
@@ -424,8 +425,8 @@ void StreamWorkload::record_checkpoint_state(uint64_t number, uint64_t checkpoin
   const std::string& recorded_state =
       job.checkpoint_states.try_emplace(checkpoint, state).first->second;
   if (recorded_state != state) {
-    report_violation("checkpoint " + std::to_string(checkpoint) + " of " + job.name +
-                     " was completed twice: " + recorded_state + " and " + std::string(state));
+    report_violation(str_format("checkpoint {} of {} was completed twice: {} and {}", checkpoint,
+                                job.name, recorded_state, state));
   }
 }
 
@@ -441,8 +442,7 @@ std::string StreamWorkload::describe_active_job() {
     for (const stream::JobPage::Summary& job : std::get<stream::JobPage>(answer).jobs) {
       if (stream::is_active(job.job_status.state)) {
         const auto number = static_cast<size_t>(job.job_status.state);
-        return std::string(job.name) + " is " +
-               std::string(verb::kNamesOf<stream::JobState>[number]);
+        return str_format("{} is {}", job.name, verb::kNamesOf<stream::JobState>[number]);
       }
     }
   }
@@ -457,7 +457,7 @@ std::string StreamWorkload::describe_unfinished() {
   }
   for (const auto& [number, job] : jobs_) {
     if (job.is_submitted && !job.may_have_ended) {
-      return job.name + " (script " + std::to_string(number) + ") was accepted and then lost";
+      return str_format("{} (script {}) was accepted and then lost", job.name, number);
     }
   }
   return "";

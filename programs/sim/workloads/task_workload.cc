@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::sim {
@@ -186,14 +187,15 @@ void TaskWorkload::on_events(uint64_t number, const task::EventPage& page) {
   TrackedRun& run = runs_.at(number);
   for (const task::TaskView& view : page.tasks) {
     if (view.sequence <= run.last_seen_event || !run.ended_tasks.insert(view.task).second) {
-      report_violation("the completion of a task of run " + run.name + " was seen twice");
+      report_violation(str_format("the completion of a task of run {} was seen twice", run.name));
       return;
     }
     run.last_seen_event = view.sequence;
   }
   if (page.ended && !std::exchange(run.has_ended, true)) {
     if (run.ended_tasks.size() < run.acknowledged_tasks) {
-      report_violation("run " + run.name + " has ended, but a task's completion event is missing");
+      report_violation(
+          str_format("run {} has ended, but a task's completion event is missing", run.name));
       return;
     }
     world_.count("task_run_ended");
@@ -218,7 +220,7 @@ void TaskWorkload::audit(uint64_t number, uint64_t after) {
         }
         TrackedRun& ended_run = runs_.at(number);
         if (page->submitted != page->ended || page->submitted < ended_run.acknowledged_tasks) {
-          report_violation("run " + ended_run.name + " has unfinished tasks");
+          report_violation(str_format("run {} has unfinished tasks", ended_run.name));
         }
         for (const task::AuditEntry& entry : page->tasks) {
           check_audit_entry(ended_run, entry, audit_entries_[number]);
@@ -232,7 +234,7 @@ void TaskWorkload::audit(uint64_t number, uint64_t after) {
 void TaskWorkload::check_audit_entry(TrackedRun& run, const task::AuditEntry& entry,
                                      std::map<TaskNumber, task::AuditEntry>& audit_entries) {
   audit_entries[entry.task] = entry;
-  const std::string name = "task " + std::to_string(entry.task.value()) + " of run " + run.name;
+  const std::string name = str_format("task {} of run {}", entry.task, run.name);
   if (entry.verdict == task::Verdict::kNone) {
     report_violation(name + " has no verdict");
   }
@@ -264,11 +266,11 @@ void TaskWorkload::check_audit_entry(TrackedRun& run, const task::AuditEntry& en
 std::string TaskWorkload::describe_unfinished() {
   for (const auto& [number, run] : runs_) {
     if (run.acknowledged_tasks < run.tasks.size()) {
-      return "run " + run.name + " is not submitted";
+      return str_format("run {} is not submitted", run.name);
     }
     if (!run.tasks.empty() && !run.has_ended) {
-      return "run " + run.name + " has not ended: " + std::to_string(run.ended_tasks.size()) +
-             " of " + std::to_string(run.tasks.size()) + " tasks have ended";
+      return str_format("run {} has not ended: {} of {} tasks have ended", run.name,
+                        run.ended_tasks.size(), run.tasks.size());
     }
   }
   return "";

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "node/node.h"
 #include "redis/command.h"
 #include "state/slots.h"
@@ -175,9 +176,9 @@ void VolatileWorkload::get(const Operation& operation, kv::Api& api) {
 void VolatileWorkload::on_value(const Operation& operation, std::string_view value,
                                 Revision revision) {
   const auto describe = [&](uint64_t number) {
-    return "the value " + std::string(value) + " of " + volatile_key_name(operation.key) +
-           " in the volatile group " + std::to_string(operation.group) + " has the revision " +
-           std::to_string(revision.value()) + ", compared with " + std::to_string(number);
+    return str_format(
+        "the value {} of {} in the volatile group {} has the revision {}, compared with {}", value,
+        volatile_key_name(operation.key), operation.group, revision, number);
   };
   if (revision.value() < operation.min_revision) {
     report_violation("stale: " + describe(operation.min_revision));

@@ -5,6 +5,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/sim/workloads/services.h"
 #include "service/queue/state.h"
 
@@ -191,9 +192,9 @@ void WaiterWorkload::on_caused(const WaitRef& wait, const Status& status) {
 
 void WaiterWorkload::check(const WaitRef& wait, const std::string& problem) {
   if (!wait->has_event && !wait->is_over && is_in_cluster(*wait)) {
-    report_violation("the client that waits for " +
-                     std::string(kKindNames.at(static_cast<size_t>(wait->kind))) + " " +
-                     wait->name + " at node " + std::to_string(wait->node.value()) + " " + problem);
+    report_violation(str_format("the client that waits for {} {} at node {} {}",
+                                kKindNames.at(static_cast<size_t>(wait->kind)), wait->name,
+                                wait->node, problem));
   }
   end(wait);
 }

@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <cstdlib>
 
+#include "base/format.h"
+
 namespace quorate::sim {
 namespace {
 
@@ -149,8 +151,7 @@ void WriteBackWorkload::check_handover(NodeId id) {
   }
   for (const auto& buffer : cluster_.node(id)->cache().write_buffers()) {
     if (buffer->is_orphaned && buffer->unsaved_count() != 0) {
-      report_violation("node " + std::to_string(id.value()) +
-                       " has transferred a group with unsaved writes");
+      report_violation(str_format("node {} has transferred a group with unsaved writes", id));
     }
   }
 }
@@ -228,10 +229,10 @@ void WriteBackWorkload::check_read(const Client& owner, const MinValues& min_val
                                    uint64_t read_value) {
   const auto floor = min_values.find(leader);
   if (floor != min_values.end() && read_value < floor->second) {
-    report_violation("stale read in the region " + std::string(backed_region_of(owner.number)) +
-                     ": " + std::to_string(read_value) + " was read from the key of client " +
-                     std::to_string(owner.number) + ", expected at least " +
-                     std::to_string(floor->second) + ", in term " + std::to_string(leader.second));
+    report_violation(str_format(
+        "stale read in the region {}: {} was read from the key of client {}, expected at least {}, "
+        "in term {}",
+        backed_region_of(owner.number), read_value, owner.number, floor->second, leader.second));
   }
 }
 

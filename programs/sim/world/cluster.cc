@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <set>
 
+#include "base/format.h"
 #include "meta/state.h"
 #include "programs/sim/world/register_machine.h"
 #include "raft/config_change.h"
@@ -255,7 +256,7 @@ void Cluster::poll(IncarnationId incarnation, Frontend& frontend) {
 
 void Cluster::on_open_failed(NodeId id, const Status& status) {
   if (world_.tracing()) {
-    world_.trace(id, "did not start: " + status.to_string());
+    world_.trace(id, str_format("did not start: {}", status.to_string()));
   }
   world_.count("open_failed");
   Machine& host = machine(id);
@@ -263,8 +264,8 @@ void Cluster::on_open_failed(NodeId id, const Status& status) {
     host.refused_to_start = true;
     world_.count("disk_refused");
     if (!host.is_damaged) {
-      first_violation_ = "node " + std::to_string(id.value()) +
-                         " reports disk corruption, but none was injected: " + status.to_string();
+      first_violation_ = str_format("node {} reports disk corruption, but none was injected: {}",
+                                    id, status.to_string());
       world_.stop();
     }
     return;
@@ -287,8 +288,8 @@ void Cluster::kill_process(NodeId id, CrashKind crash_kind) {
     world_.count("cold_values_read");
   }
   if (const Status& damage = host.process->spill->read_error(); !damage.ok()) {
-    first_violation_ =
-        "a spill file is corrupted, but no corruption was injected: " + damage.to_string();
+    first_violation_ = str_format("a spill file is corrupted, but no corruption was injected: {}",
+                                  damage.to_string());
     world_.stop();
   }
   world_.end_incarnation(host.process->incarnation);
@@ -369,17 +370,17 @@ std::string Cluster::find_placement_problem() {
     }
     if (candidate.state == meta::NodeState::kJoining ||
         candidate.state == meta::NodeState::kDraining) {
-      return "node " + std::to_string(candidate.id.value()) + " is still joining or draining";
+      return str_format("node {} is still joining or draining", candidate.id);
     }
     if (candidate.state == meta::NodeState::kActive) {
       const std::string problem = find_placement_problem(candidate.id, *map);
       if (!problem.empty()) {
-        return "node " + std::to_string(candidate.id.value()) + " " + problem;
+        return str_format("node {} {}", candidate.id, problem);
       }
     }
   }
   for (const meta::Group& group : map->groups) {
-    const std::string label = "group " + std::to_string(group.id.value());
+    const std::string label = str_format("group {}", group.id);
     if (has_zone_majority(group.desired_voters, *map)) {
       return label + " would not survive the loss of one zone";
     }
@@ -423,15 +424,14 @@ std::string Cluster::find_placement_problem(NodeId id, const meta::ClusterMap& m
     const bool wanted =
         meta::contains(group.desired_voters, id) || meta::contains(group.learners, id);
     if (wanted != (node(id)->group(group.id) != nullptr)) {
-      return "does not match the replica assignment of group " + std::to_string(group.id.value());
+      return str_format("does not match the replica assignment of group {}", group.id);
     }
   }
   for (const GroupId suspect : node(id)->identity().suspect_groups) {
     const node::Group* const local_group = node(id)->group(suspect);
-    return "is still marked as having possibly lost data of group " +
-           std::to_string(suspect.value()) +
-           (local_group == nullptr ? ", of which it has no replica"
-                                   : ": " + local_group->raft().describe());
+    return str_format("is still marked as having possibly lost data of group {}{}", suspect,
+                      local_group == nullptr ? ", of which it has no replica"
+                                             : ": " + local_group->raft().describe());
   }
   return "";
 }
@@ -456,8 +456,8 @@ void Cluster::collect_counters(const node::Node& node) {
   world_.count("message_bad", counters.messages_bad);
   world_.count("halted", counters.halts);
   if (counters.replicas_diverged + counters.checksum_mismatches != 0 && first_violation_.empty()) {
-    first_violation_ = "node " + std::to_string(node.id().value()) +
-                       " diverged from its leader, although no disk was rolled back";
+    first_violation_ =
+        str_format("node {} diverged from its leader, although no disk was rolled back", node.id());
   }
   const coherence::NodeCacheStats cache_stats = node.cache().stats();
   for (const auto& [number, region] : cache_stats.regions) {
@@ -470,8 +470,8 @@ void Cluster::collect_counters(const node::Node& node) {
   world_.count("cache_holder_given_up", cache_stats.home.sessions_reset);
   if (cache_stats.home.longest_wait > plan_.lease + raft::Options().heartbeat_interval &&
       first_violation_.empty()) {
-    first_violation_ = "a write had to wait " + format_sim_time(cache_stats.home.longest_wait) +
-                       " for a node that caches its key";
+    first_violation_ = str_format("a write had to wait {} for a node that caches its key",
+                                  format_sim_time(cache_stats.home.longest_wait));
   }
 }
 
@@ -598,8 +598,7 @@ void Cluster::after_event(IncarnationId incarnation) {
     // was not possible while its code was running.
     restart_after(id, CrashKind::kPowerCut, Duration::millis(prng_.between(10, 2000)));
   } else if (host.process->node->failure().reason() == Reason::kOutOfDescriptors) {
-    first_violation_ =
-        "node " + std::to_string(id.value()) + " failed for lack of file descriptors";
+    first_violation_ = str_format("node {} failed for lack of file descriptors", id);
     world_.stop();
   } else if (!host.process->node->failure().ok()) {
     world_.count("node_failed");

@@ -6,6 +6,7 @@
 #include <deque>
 #include <unordered_map>
 
+#include "base/format.h"
 #include "base/prng.h"
 #include "programs/sim/world/world.h"
 
@@ -293,7 +294,8 @@ bool LinearizationSearch::linearize_noop_operations(PartialLinearization& c) con
 
 std::string LinearizationSearch::explanation(uint32_t op) const {
   const HistoryOperation& culprit = history_[op];
-  std::string text = "no linearization explains " + format_operation(culprit) + "\n  beside:";
+  std::string text =
+      str_format("no linearization explains {}\n  beside:", format_operation(culprit));
   std::vector<uint32_t> nearby_ops;
   for (uint32_t i = 0; i < history_.size(); ++i) {
     if (i != op && history_[i].start <= culprit.end) {
@@ -332,15 +334,17 @@ std::string format_operation(const HistoryOperation& op) {
   }
   switch (op.kind) {
     case OpKind::kRead:
-      return text + "read : " + (op.outcome_unknown ? "unknown" : format_value(op.result));
-    case OpKind::kWrite: return text + "write " + format_value(op.argument) + " : " + outcome;
-    case OpKind::kDelete: return text + "delete : " + outcome;
+      return str_format("{}read : {}", text,
+                        op.outcome_unknown ? "unknown" : format_value(op.result));
+    case OpKind::kWrite:
+      return str_format("{}write {} : {}", text, format_value(op.argument), outcome);
+    case OpKind::kDelete: return str_format("{}delete : {}", text, outcome);
     case OpKind::kCas:
-      return text + "cas " + format_value(op.expected) + " -> " + format_value(op.argument) +
-             " : " + outcome;
+      return str_format("{}cas {} -> {} : {}", text, format_value(op.expected),
+                        format_value(op.argument), outcome);
     case OpKind::kAdd:
-      return text + "add " + format_value(op.argument) + " : " +
-             (op.outcome_unknown ? "unknown" : format_value(op.result));
+      return str_format("{}add {} : {}", text, format_value(op.argument),
+                        op.outcome_unknown ? "unknown" : format_value(op.result));
   }
   return text;
 }

@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace quorate::sim {
 
 struct FaultTable {
@@ -196,8 +198,7 @@ void Nemesis::crash_leader(const FaultRule& rule) {
 void Nemesis::crash_mid_event(const FaultRule&) {
   const NodeId id = random_node();
   const uint64_t operations = 1 + prng_.below(prng_.bernoulli(1, 2) ? 8 : 200);
-  trace("n" + std::to_string(id.value()) + " will lose power at its disk operation " +
-        std::to_string(operations));
+  trace(str_format("n{} will lose power at its disk operation {}", id, operations));
   cluster_.disk(id).schedule_power_cut(operations);
   if (cluster_.is_running(id) && prng_.bernoulli(1, 3)) {
     // Restart the node soon, so that the scheduled power cut sometimes hits its recovery.
@@ -234,7 +235,7 @@ void Nemesis::partition(const FaultRule& rule) {
   }
   std::string text = "partition:";
   for (const NodeId a : side_a) {
-    text += " n" + std::to_string(a.value());
+    text += str_format(" n{}", a);
     for (const NodeId b : side_b) {
       cluster_.network().cut(a, b);
       cluster_.network().cut(b, a);
@@ -303,7 +304,7 @@ void Nemesis::one_way_partition(const FaultRule& rule) {
   }
   std::string text = "one-way partition:";
   for (const auto& [a, b] : cuts) {
-    text += " n" + std::to_string(a.value()) + "->n" + std::to_string(b.value());
+    text += str_format(" n{}->n{}", a, b);
     cluster_.network().cut(a, b);
   }
   trace(text);
@@ -320,7 +321,7 @@ void Nemesis::flap(const FaultRule&) {
   const NodeId a = random_node();
   const NodeId b = random_node();
   if (a != b) {
-    trace("link n" + std::to_string(a.value()) + " - n" + std::to_string(b.value()) + " flaps");
+    trace(str_format("link n{} - n{} flaps", a, b));
     world_.count("link_flapped");
     cluster_.network().flap(a, b);
   }
@@ -340,8 +341,7 @@ void Nemesis::replicate_to_minority(const FaultRule& rule) {
   while (others.size() > cluster_.ids().size() - 1 - reachable_count) {
     others.erase(others.begin() + static_cast<std::ptrdiff_t>(prng_.below(others.size())));
   }
-  trace("n" + std::to_string(leader.value()) + " can reach only " +
-        std::to_string(reachable_count) + " other nodes");
+  trace(str_format("n{} can reach only {} other nodes", leader, reachable_count));
   world_.count("half_told");
   for (const NodeId id : others) {
     cluster_.network().cut(leader, id);
@@ -366,8 +366,7 @@ void Nemesis::replicate_to_minority(const FaultRule& rule) {
 // different terms.
 void Nemesis::crash_successive_leaders(const FaultRule& rule) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
-  trace("the leaders of group " + std::to_string(group.value()) +
-        " are killed after each election");
+  trace(str_format("the leaders of group {} are killed after each election", group));
   world_.count("leaders_hunted");
   crash_next_leader(group, Term(), world_.now() + jittered(rule.mean_duration));
 }
@@ -417,7 +416,7 @@ void Nemesis::mute_then_crash(NodeId id, uint64_t reachable_count, Duration dela
 // All links of one node break and recover, each direction independently, faster than any timeout.
 void Nemesis::flicker_links(const FaultRule& rule) {
   const NodeId victim = random_node();
-  trace("the links of n" + std::to_string(victim.value()) + " flicker");
+  trace(str_format("the links of n{} flicker", victim));
   world_.count("links_flickered");
   continue_flicker(victim, world_.now() + jittered(rule.mean_duration));
 }
@@ -469,7 +468,7 @@ void Nemesis::slow_disk(const FaultRule& rule) {
   parameters.sync_max = parameters.sync_max * factor;
   parameters.bytes_per_second /= static_cast<uint64_t>(factor);
   cluster_.disk(id).set_parameters(parameters);
-  trace("n" + std::to_string(id.value()) + " disk " + std::to_string(factor) + " times slower");
+  trace(str_format("n{} disk {} times slower", id, factor));
   world_.count("disk_slowed");
   repair_after(rule, [this, id] { cluster_.disk(id).set_parameters(cluster_.plan().disk); });
 }
@@ -485,7 +484,7 @@ void Nemesis::stall_leader_disk(const FaultRule& rule) {
   DiskParameters parameters = cluster_.plan().disk;
   parameters.sync_min = parameters.sync_max = rule.mean_duration;
   cluster_.disk(id).set_parameters(parameters);
-  trace("n" + std::to_string(id.value()) + " disk stalls");
+  trace(str_format("n{} disk stalls", id));
   world_.count("disk_stalled");
   world_.schedule_after(rule.mean_duration,
                         [this, id] { cluster_.disk(id).set_parameters(cluster_.plan().disk); });
@@ -496,9 +495,9 @@ void Nemesis::full_disk(const FaultRule& rule) {
   DiskParameters parameters = cluster_.plan().disk;
   parameters.capacity_bytes = cluster_.disk(id).bytes() + prng_.below(64 * 1024);
   cluster_.disk(id).set_parameters(parameters);
-  trace("n" + std::to_string(id.value()) + " disk is nearly full");
+  trace(str_format("n{} disk is nearly full", id));
   repair_after(rule, [this, id] {
-    trace("n" + std::to_string(id.value()) + " disk has room again");
+    trace(str_format("n{} disk has room again", id));
     cluster_.disk(id).set_parameters(cluster_.plan().disk);
   });
 }
@@ -509,7 +508,7 @@ void Nemesis::exhaust_descriptors(const FaultRule& rule) {
   DiskParameters parameters = cluster_.plan().disk;
   parameters.out_of_descriptors_ppm = prng_.bernoulli(1, 2) ? 1'000'000 : 300'000;
   cluster_.disk(id).set_parameters(parameters);
-  trace("n" + std::to_string(id.value()) + " runs out of file descriptors");
+  trace(str_format("n{} runs out of file descriptors", id));
   repair_after(rule, [this, id] { cluster_.disk(id).set_parameters(cluster_.plan().disk); });
 }
 
@@ -520,7 +519,7 @@ void Nemesis::failing_disk(const FaultRule& rule) {
   parameters.sync_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));
   parameters.read_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));
   cluster_.disk(id).set_parameters(parameters);
-  trace("n" + std::to_string(id.value()) + " disk fails now and then");
+  trace(str_format("n{} disk fails now and then", id));
   repair_after(rule, [this, id] { cluster_.disk(id).set_parameters(cluster_.plan().disk); });
 }
 
@@ -560,8 +559,8 @@ void Nemesis::damaged_election(const FaultRule& rule) {
       return;
     }
     cluster_.expect_damage(damaged);
-    trace("n" + std::to_string(damaged.value()) + " garbled " +
-          cluster_.disk(damaged).overwrite_with_garbage("wal"));
+    trace(str_format("n{} garbled {}", damaged,
+                     cluster_.disk(damaged).overwrite_with_garbage("wal")));
     for (const NodeId id : cluster_.ids()) {
       if (id != stale && cluster_.is_running(id)) {
         cluster_.restart_after(id, Cluster::CrashKind::kPowerCut,
@@ -586,7 +585,7 @@ void Nemesis::clock_drift(const FaultRule&) {
     drift = kDriftPpmMax;
   }
   cluster_.clock(id).set_drift(drift);
-  trace("n" + std::to_string(id.value()) + " clock drifts by " + std::to_string(drift) + " ppm");
+  trace(str_format("n{} clock drifts by {} ppm", id, drift));
   world_.count("clock_drifted");
 }
 
@@ -595,8 +594,7 @@ void Nemesis::clock_jump(const FaultRule&) {
   const Duration offset =
       Duration::millis(prng_.between(-3'600'000, 3'600'000) >> prng_.between(0, 16));
   cluster_.clock(id).jump(offset);
-  trace("n" + std::to_string(id.value()) + " wall clock jumps by " +
-        std::to_string(offset.millis()) + "ms");
+  trace(str_format("n{} wall clock jumps by {}ms", id, offset.millis()));
   world_.count("clock_jumped");
 }
 
@@ -619,8 +617,7 @@ void Nemesis::wrong_clocks(const FaultRule& rule) {
 void Nemesis::restart_with_wrong_clock(NodeId id, const FaultRule& rule) {
   const Duration offset = Duration::millis(prng_.between(-4 * 3'600'000, 4 * 3'600'000));
   cluster_.clock(id).jump(offset);
-  trace("n" + std::to_string(id.value()) + " starts with its clock off by " +
-        std::to_string(offset.millis()) + "ms");
+  trace(str_format("n{} starts with its clock off by {}ms", id, offset.millis()));
   world_.count("clock_wrong_at_start");
   const bool reboots = prng_.bernoulli(1, 2);
   cluster_.restart_after(id, reboots ? Cluster::CrashKind::kPowerCut : Cluster::CrashKind::kKill,
@@ -646,8 +643,7 @@ void Nemesis::transfer_leadership(GroupId group, NodeId leader, NodeId target) {
   world_.schedule_after(cluster_.incarnation(leader), Duration(), [this, group, leader, target] {
     node::Group* const replica = cluster_.node(leader)->group(group);
     if (replica != nullptr && replica->transfer_leadership(target).ok()) {
-      trace("group " + std::to_string(group.value()) + " transfers its leadership from n" +
-            std::to_string(leader.value()) + " to n" + std::to_string(target.value()));
+      trace(str_format("group {} transfers its leadership from n{} to n{}", group, leader, target));
       world_.count("transfer_asked");
     }
   });
@@ -680,8 +676,7 @@ void Nemesis::cut_leader_from_voters(const FaultRule& rule) {
   }
   std::vector<NodeId> voters = cluster_.node(leader)->group(group)->raft().config().voters;
   std::erase(voters, leader);
-  trace("n" + std::to_string(leader.value()) + " is cut off from group " +
-        std::to_string(group.value()));
+  trace(str_format("n{} is cut off from group {}", leader, group));
   world_.count("leader_exiled");
   set_links_cut(leader, voters, true);
   repair_after(rule, [this, leader, voters] { set_links_cut(leader, voters, false); });
@@ -754,7 +749,7 @@ void Nemesis::change_members(GroupId group) {
   if (leader.none() || cluster_.is_paused(leader)) {
     return;
   }
-  std::string text = "group " + std::to_string(group.value()) + " membership:";
+  std::string text = str_format("group {} membership:", group);
   const raft::ConfigChange change =
       random_change(cluster_.node(leader)->group(group)->raft(), text);
   if (change.changes.empty()) {
@@ -850,7 +845,7 @@ void Nemesis::lose_zone(const FaultRule& rule) {
   const bool was_converged =
       plan.automatic_placement != 0 && cluster_.find_placement_problem().empty();
   const bool loses_power = prng_.bernoulli(1, 2);
-  trace("zone " + std::to_string(zone) + (loses_power ? " loses its power" : " is cut off"));
+  trace(str_format("zone {}{}", zone, loses_power ? " loses its power" : " is cut off"));
   world_.count("zone_lost");
   zone_outage_ends_at_ = world_.now() + rule.mean_duration;
   impose_zone_outage_ = [=, this] {
@@ -868,8 +863,7 @@ void Nemesis::lose_zone(const FaultRule& rule) {
          was_converged && !stopped_ && injected_faults_ == faults && g <= plan.groups; ++g) {
       const NodeId leader = cluster_.leader_of(GroupId(g));
       if (leader.none() || plan.zone_of(leader) == zone) {
-        cluster_.report_violation("group " + std::to_string(g) +
-                                  " did not survive the loss of one zone");
+        cluster_.report_violation(str_format("group {} did not survive the loss of one zone", g));
       }
       world_.count("zone_survived");
     }

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "meta/topology.h"
 
 namespace quorate::sim {
@@ -32,7 +33,7 @@ void ClusterOperator::join() {
   if (id.none()) {
     return;
   }
-  trace("n" + std::to_string(id.value()) + " starts to join");
+  trace(str_format("n{} starts to join", id));
   world_.count("node_joins");
   cluster_.start(id);
   start_task(MembershipAction::kJoin, id);
@@ -41,7 +42,7 @@ void ClusterOperator::join() {
 void ClusterOperator::leave() {
   const NodeId id = random_removable_node();
   if (!id.none()) {
-    trace("n" + std::to_string(id.value()) + " starts to leave");
+    trace(str_format("n{} starts to leave", id));
     world_.count("node_leaves");
     start_task(MembershipAction::kLeave, id);
   }
@@ -52,7 +53,7 @@ void ClusterOperator::drain_temporarily(Duration duration) {
   if (id.none()) {
     return;
   }
-  trace("n" + std::to_string(id.value()) + " is drained");
+  trace(str_format("n{} is drained", id));
   world_.count("node_drained");
   start_task(MembershipAction::kDrain, id);
   drained_.push_back(id);
@@ -69,8 +70,7 @@ void ClusterOperator::replace() {
   if (id.none()) {
     return;
   }
-  trace("n" + std::to_string(lost.value()) + " is lost for good, n" + std::to_string(id.value()) +
-        " takes its place");
+  trace(str_format("n{} is lost for good, n{} takes its place", lost, id));
   world_.count("node_replaced");
   cluster_.kill_process(lost, Cluster::CrashKind::kPowerCut);
   cluster_.retire(lost);
@@ -91,7 +91,7 @@ void ClusterOperator::lose_node() {
     map.node(lost)->dead = true;
   }
   if (meta::check_can_evict(map, lost).ok()) {
-    trace("n" + std::to_string(lost.value()) + " is lost for good");
+    trace(str_format("n{} is lost for good", lost));
     world_.count("node_lost");
     cluster_.retire(lost);
   }
@@ -108,7 +108,7 @@ NodeId ClusterOperator::choose_disk_loss_victim() {
 
 void ClusterOperator::lose_data_directory(NodeId id, Duration duration) {
   is_disk_loss_pending_ = false;
-  trace("n" + std::to_string(id.value()) + " loses its disk");
+  trace(str_format("n{} loses its disk", id));
   world_.count("directory_lost");
   cluster_.kill_process(id, Cluster::CrashKind::kPowerCut);
   cluster_.disk(id).wipe();
@@ -198,7 +198,7 @@ void ClusterOperator::on_response(const MembershipTask& task, const Status& stat
   const meta::ClusterMap* const map = newest_map();
   if (!status.ok() && dropped > 0 && task.kind == MembershipAction::kJoin && map != nullptr &&
       map->node(task.node) == nullptr) {
-    trace("n" + std::to_string(task.node.value()) + " may not join: " + status.to_string());
+    trace(str_format("n{} may not join: {}", task.node, status.to_string()));
     world_.count("join_refused");
     cluster_.retire(task.node);
   }
@@ -229,7 +229,7 @@ void ClusterOperator::switch_off_removed(const meta::ClusterMap& map) {
     const bool is_purged = node == nullptr && id <= map.max_pruned_node_id;
     const bool is_marked_removed = node != nullptr && node->state == meta::NodeState::kRemoved;
     if ((is_purged || is_marked_removed) && prng_.bernoulli(1, stopped_ ? 1 : 4)) {
-      trace("n" + std::to_string(id.value()) + " is switched off");
+      trace(str_format("n{} is switched off", id));
       world_.count("node_left");
       cluster_.retire(id);
     }

@@ -5,6 +5,7 @@
 #include <sstream>
 #include <variant>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "base/text.h"
 #include "programs/sim/world/nemesis.h"
@@ -13,8 +14,7 @@ namespace quorate::sim {
 namespace {
 
 Status plan_error(const std::string& plan, size_t line, const std::string& message) {
-  return {Code::kInvalidArgument,
-          "plan " + plan + ", line " + std::to_string(line) + ": " + message};
+  return {Code::kInvalidArgument, str_format("plan {}, line {}: {}", plan, line, message)};
 }
 
 // The name of a setting and the field that it sets.
@@ -222,11 +222,12 @@ Result<SimulationPlan> parse_plan(const std::string& name, std::string_view text
        2 * plan.zone_round_trips.size() != plan.zones * (plan.zones - 1)) ||
       plan.groups == 0 || plan.keys == 0 || plan.clients == 0 || plan.lock_domains == 0 ||
       plan.locks == 0 || plan.replication > plan.nodes) {
-    return Status(Code::kInvalidArgument,
-                  "plan " + name +
-                      ": nodes, groups, keys, clients, locks and lock domains must be positive; "
-                      "nodes plus spares must not exceed 64; zones and replication must not "
-                      "exceed nodes; distances, if given, need one value per pair of zones");
+    return Status(
+        Code::kInvalidArgument,
+        str_format("plan {}: nodes, groups, keys, clients, locks and lock domains must be "
+                   "positive; nodes plus spares must not exceed 64; zones and replication must not "
+                   "exceed nodes; distances, if given, need one value per pair of zones",
+                   name));
   }
   return plan;
 }

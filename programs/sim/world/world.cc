@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <cstdio>
 
+#include "base/format.h"
+
 namespace quorate::sim {
 
 std::string format_sim_time(Duration duration) {
@@ -125,8 +127,7 @@ void World::count(std::string_view counter_name, uint64_t times) {
 
 void World::trace(NodeId node, const std::string& message) {
   const std::string line = format_sim_time(now_ - Instant()) +
-                           (node.none() ? " world " : " n" + std::to_string(node.value()) + " ") +
-                           message;
+                           (node.none() ? " world " : str_format(" n{} ", node)) + message;
   if (is_tracing_) {
     std::puts(line.c_str());
   }

@@ -17,6 +17,7 @@
 
 #include "base/codec.h"
 #include "base/crc.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/system/descriptor.h"
@@ -44,9 +45,10 @@ bool is_needed(const CheckpointName& file, const CheckpointName& checkpoint) {
 }  // namespace
 
 std::string CheckpointName::text() const {
-  return (attempt == 0 ? std::string(kLocalRunPrefix) : std::to_string(attempt)) + "-" +
-         std::to_string(number) + (base_number == 0 ? "" : "-" + std::to_string(base_number)) +
-         (is_chain_file ? std::string(kPartSuffix) : "");
+  return str_format("{}-{}{}{}",
+                    attempt == 0 ? std::string(kLocalRunPrefix) : std::to_string(attempt), number,
+                    base_number == 0 ? "" : str_format("-{}", base_number),
+                    is_chain_file ? std::string(kPartSuffix) : "");
 }
 
 std::optional<CheckpointName> CheckpointName::parse(std::string_view text) {
@@ -167,7 +169,7 @@ class CheckpointDirectory final : public CheckpointStorage {
   void remove_temp_files() {
     for (const std::string& file : files()) {
       if (file.ends_with(kTempFileSuffix)) {
-        ::unlink((path_ + "/" + file).c_str());
+        ::unlink((str_format("{}/{}", path_, file)).c_str());
       }
     }
   }
@@ -182,9 +184,9 @@ class CheckpointDirectory final : public CheckpointStorage {
       auto bytes = read_checkpoint_file(folder + name);
       if (!bytes.ok()) {
         bytes = bytes.status().with_message(
-            bytes.status().message() +
-            ". The newest checkpoint needs this file. Restore it, or remove " + folder +
-            newest.text() + " to resume from the previous checkpoint");
+            str_format("{}. The newest checkpoint needs this file. Restore it, or remove {}{} to "
+                       "resume from the previous checkpoint",
+                       bytes.status().message(), folder, newest.text()));
       }
       return bytes;
     };
@@ -195,7 +197,8 @@ class CheckpointDirectory final : public CheckpointStorage {
   }
 
   Status commit(const StoredCheckpoint& checkpoint) override {
-    RETURN_IF_ERROR(write_checkpoint_file(path_ + "/" + checkpoint.name.text(), checkpoint.bytes));
+    RETURN_IF_ERROR(write_checkpoint_file(str_format("{}/{}", path_, checkpoint.name.text()),
+                                          checkpoint.bytes));
     // Keep the previous checkpoint too, in case the new one gets corrupted.
     std::vector<std::string> kept;
     const auto names = complete_checkpoints();
@@ -203,16 +206,16 @@ class CheckpointDirectory final : public CheckpointStorage {
       kept.push_back(name->second.text());
     }
     for (const std::string& old : obsolete_files(files(), kept, attempt())) {
-      ::unlink((path_ + "/" + old).c_str());
+      ::unlink((str_format("{}/{}", path_, old)).c_str());
     }
     return Status::success();
   }
 
   Result<std::string> read(const std::string& name) const override {
-    return read_checkpoint_file(path_ + "/" + name);
+    return read_checkpoint_file(str_format("{}/{}", path_, name));
   }
   Status write(const CheckpointName& name, std::string_view bytes) override {
-    return write_checkpoint_file(path_ + "/" + name.text(), bytes);
+    return write_checkpoint_file(str_format("{}/{}", path_, name.text()), bytes);
   }
 
  private:
@@ -247,7 +250,7 @@ Result<std::unique_ptr<CheckpointStorage>> open_checkpoints(const std::string& d
   std::filesystem::create_directories(directory, error);
   const int lock = ::open((directory + "/lock").c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0666);
   if (lock < 0) {
-    return Status(Code::kUnavailable, directory + ": " + std::strerror(errno));
+    return Status(Code::kUnavailable, str_format("{}: {}", directory, std::strerror(errno)));
   }
   if (::flock(lock, LOCK_EX | LOCK_NB) != 0) {
     ::close(lock);

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <ctime>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/json.h"
 #include "programs/stream/connectors/names.h"
@@ -128,8 +129,8 @@ Status ChangelogDecoder::add_debezium_event(std::string_view value,
     return Status::success();
   }
   if (op != "\"c\"" && op != "\"r\"" && op != "\"u\"") {
-    return invalid_change_error("the operation " + escape_if_binary(op) +
-                                " is not supported: only c, r, u and d are");
+    return invalid_change_error(str_format(
+        "the operation {} is not supported: only c, r, u and d are", escape_if_binary(op)));
   }
   if (!json_.split(value_of(event, "after"), after)) {
     return invalid_change_error("the event must have the row in the field 'after'");
@@ -137,8 +138,10 @@ Status ChangelogDecoder::add_debezium_event(std::string_view value,
   for (const JsonFieldCompleter::Member& field : after) {
     if (is_toast_placeholder(field.value) &&
         find_name(field.name, columns_).index != ColumnMatch::kNone) {
-      return invalid_change_error("the event lacks the unchanged value of " + field.name +
-                                  ". In Postgres, set REPLICA IDENTITY FULL for the table");
+      return invalid_change_error(
+          str_format("the event lacks the unchanged value of {}. In Postgres, set REPLICA IDENTITY "
+                     "FULL for the table",
+                     field.name));
     }
   }
   // An update that changes the key also deletes the old key.

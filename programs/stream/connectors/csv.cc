@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "programs/stream/connectors/names.h"
 
 namespace quorate::stream {
@@ -41,9 +42,9 @@ Result<CsvColumnMap> csv_columns(const kernel::ConnectorTable& table, std::strin
         }
         header_names += name;
       }
-      return Status(Code::kInvalidArgument, "table " + table.name +
-                                                ": the CSV header has no column " + column.name +
-                                                ", only " + header_names);
+      return Status(Code::kInvalidArgument,
+                    str_format("table {}: the CSV header has no column {}, only {}", table.name,
+                               column.name, header_names));
     }
     result.field_of_column.push_back(found);
   }
@@ -90,8 +91,7 @@ Status split_csv(std::string_view line, size_t fields, std::vector<std::string>&
     ++at;  // the comma
   }
   if (at < line.size() || field < fields) {
-    return Status(Code::kInvalidArgument,
-                  "the line must have " + std::to_string(fields) + " fields");
+    return Status(Code::kInvalidArgument, str_format("the line must have {} fields", fields));
   }
   return Status::success();
 }

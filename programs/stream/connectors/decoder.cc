@@ -5,6 +5,7 @@
 #include <numeric>
 #include <utility>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/csv.h"
@@ -110,9 +111,9 @@ std::string json_query(const ConnectorTable& table, const std::vector<bool>& use
       used_columns.push_back(&column);
     }
   }
-  return conversion_query(
-      table, values,
-      "(SELECT json_transform_strict(line, " + json_structure(used_columns) + ") AS j FROM edge)");
+  return conversion_query(table, values,
+                          str_format("(SELECT json_transform_strict(line, {}) AS j FROM edge)",
+                                     json_structure(used_columns)));
 }
 
 // Returns the query that converts the output of the fast parser (JsonRowParser) to the table's
@@ -284,8 +285,8 @@ Status RowDecoder::prepare_row_projection(kernel::Engine& engine, const Connecto
     for (const ColumnSpec& column : table.metadata_columns) {
       const std::string text =
           column.name == "_headers" ? "_headers::JSON::MAP(VARCHAR, VARCHAR)" : column.name;
-      from = "(SELECT * REPLACE (" + text + "::" + column.type + " AS " + column.name + ") FROM " +
-             from + ")";
+      from = str_format("(SELECT * REPLACE ({}::{} AS {}) FROM {})", text, column.type, column.name,
+                        from);
     }
   }
   auto rows = engine.compile(input, table_query(table, from));
@@ -497,9 +498,10 @@ Status RowDecoder::skip_line_or_fail(const Input& input, size_t line, const Stat
   if (!skips_errors_) {
     const bool is_timestamp_error = status.message().ends_with("to TIMESTAMP") ||
                                     status.message().ends_with("to TIMESTAMP WITH TIME ZONE");
-    return Status(Code::kInvalidArgument, escape_if_binary(location + ": " + status.message()) +
-                                              (is_timestamp_error ? kTimeHint : "") + "\n  " +
-                                              truncated(escape_if_binary(input.lines[line])));
+    return Status(Code::kInvalidArgument,
+                  str_format("{}{}\n  {}", escape_if_binary(location + ": " + status.message()),
+                             is_timestamp_error ? kTimeHint : "",
+                             truncated(escape_if_binary(input.lines[line]))));
   }
   ++skipped_;
   pending_skipped_.push_back({escape_if_binary(location), escape_if_binary(input.lines[line]),

@@ -12,6 +12,7 @@
 #include <thread>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
@@ -106,12 +107,12 @@ NexmarkGenerator nexmark_events(std::string_view kind, int64_t events_per_second
   }
   const std::string events_per_cycle_sql = std::to_string(events.events_per_cycle);
   const std::string rate = std::to_string(events_per_second);
-  events.query = std::string(columns) + " FROM (SELECT n, n // " + events_per_cycle_sql +
-                 " AS cycle, 1000000.0 / " + rate + " AS step, make_timestamp(" +
-                 "1767225600000000 + (n // " + events_per_cycle_sql + " * 50 + " +
-                 std::to_string(events.cycle_offset) + " + n % " + events_per_cycle_sql +
-                 ") * 1000000 // " + rate + ") AS date_time, " + std::string(kRandomColumnsSql) +
-                 " FROM edge)";
+  events.query = str_format(
+      "{} FROM (SELECT n, n // {} AS cycle, 1000000.0 / {} AS step, "
+      "make_timestamp(1767225600000000 + (n // {} * 50 + {} + n % {}) * 1000000 // {}) AS "
+      "date_time, {} FROM edge)",
+      columns, events_per_cycle_sql, rate, events_per_cycle_sql, events.cycle_offset,
+      events_per_cycle_sql, rate, kRandomColumnsSql);
   return events;
 }
 
@@ -287,9 +288,9 @@ Result<int64_t> numeric_option(const kernel::ConnectorTable& table, std::string_
   const std::string text = option(table, name);
   int64_t value = fallback;
   if (!text.empty() && (!parse_whole_number(text, value) || value < 0)) {
-    return Status(Code::kInvalidArgument, "table " + table.name + ": the option " +
-                                              std::string(name) + " must be a number, not '" +
-                                              text + "'");
+    return Status(
+        Code::kInvalidArgument,
+        str_format("table {}: the option {} must be a number, not '{}'", table.name, name, text));
   }
   return value;
 }

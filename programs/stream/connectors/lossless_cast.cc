@@ -7,6 +7,7 @@
 #include <cstdint>
 #include <string>
 
+#include "base/format.h"
 #include "programs/stream/connectors/names.h"
 
 namespace quorate::stream {
@@ -66,8 +67,9 @@ bool needs_lossless_cast_check(const kernel::JsonShape& shape) {
 Status check_lossless_cast(std::string_view text, const kernel::JsonShape& shape) {
   using enum kernel::JsonShape::ExactCast;
   const auto type_error = [text](const std::string& reason) {
-    return Status(Code::kInvalidArgument, "the value " + escape_if_binary(text.substr(0, 100)) +
-                                              " does not fit its column, " + reason);
+    return Status(Code::kInvalidArgument,
+                  str_format("the value {} does not fit its column, {}",
+                             escape_if_binary(text.substr(0, 100)), reason));
   };
   if ((shape.exact_cast == kNumber || shape.exact_cast == kFloating) &&
       (text == "true" || text == "false")) {
@@ -75,9 +77,9 @@ Status check_lossless_cast(std::string_view text, const kernel::JsonShape& shape
   }
   if (shape.exact_cast == kNumber && text.find_first_of(".eE") != std::string_view::npos) {
     if (scale_of(text) > shape.scale) {
-      return type_error(shape.scale == 0 ? "which holds whole numbers"
-                                         : "which holds " + std::to_string(shape.scale) +
-                                               " digits after the point");
+      return type_error(shape.scale == 0
+                            ? "which holds whole numbers"
+                            : str_format("which holds {} digits after the point", shape.scale));
     }
     if (shape.scale == 0 && exceeds_double_precision(text)) {
       return type_error(

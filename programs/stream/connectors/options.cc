@@ -7,6 +7,7 @@
 #include <sstream>
 #include <vector>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/table_query.h"
@@ -115,8 +116,8 @@ std::string find_conflicting_options(const kernel::ConnectorTable& table) {
   }
   for (const std::string name : {"changes", "timestamps", "rotate"}) {
     if (has_verbatim_format(table) && table.options.contains(name)) {
-      return "the option " + name + " cannot be combined with format = '" +
-             option(table, "format") + "'";
+      return str_format("the option {} cannot be combined with format = '{}'", name,
+                        option(table, "format"));
     }
   }
   if (connector == "sorted_set" && table.key.size() > 1 && !table.options.contains("member")) {
@@ -124,8 +125,10 @@ std::string find_conflicting_options(const kernel::ConnectorTable& table) {
   }
   for (const kernel::ColumnSpec& column : table.columns) {
     if ((connector == "hash" || connector == "stream") && has_type(column.type, "BLOB")) {
-      return "the fields of a " + connector + " are text, and the column " + column.name +
-             " has a BLOB. Use VARCHAR, for example with base64()";
+      return str_format(
+          "the fields of a {} are text, and the column {} has a BLOB. Use VARCHAR, for example "
+          "with base64()",
+          connector, column.name);
     }
   }
   return "";
@@ -165,14 +168,16 @@ std::string find_option_column_mismatch(const kernel::ConnectorTable& table) {
   for (const kernel::ColumnSpec& column : table.columns) {
     const bool is_nested = column.type.find_first_of("([") != std::string::npos;
     if (has_numeric_times && is_nested && has_timestamps(column) && !is_computed(column.name)) {
-      return "timestamps = '" + time_format + "' cannot read the times inside the column " +
-             column.name +
-             ". Declare them as numbers and convert them, for example by "
-             "sent TIMESTAMP AS (epoch_ms((payload).sent))";
+      return str_format(
+          "timestamps = '{}' cannot read the times inside the column {}. Declare them as numbers "
+          "and convert them, for example by sent TIMESTAMP AS (epoch_ms((payload).sent))",
+          time_format, column.name);
     }
     if (format == "parquet" && has_type(column.type, "INTERVAL")) {
-      return "Parquet cannot hold every INTERVAL value of the column " + column.name +
-             ". Convert it to a number, such as epoch(length), or to VARCHAR";
+      return str_format(
+          "Parquet cannot hold every INTERVAL value of the column {}. Convert it to a number, such "
+          "as epoch(length), or to VARCHAR",
+          column.name);
     }
   }
   return partition_columns(table).status().message();
@@ -188,8 +193,8 @@ Status check_verbatim_column(const kernel::ConnectorTable& table, bool is_sink) 
   if (columns.size() == 1 && columns.front().type == type) {
     return Status::success();
   }
-  std::string text = "table " + table.name + ": format = '" + option(table, "format") +
-                     "' needs exactly one column, of the type " + type;
+  std::string text = str_format("table {}: format = '{}' needs exactly one column, of the type {}",
+                                table.name, option(table, "format"), type);
   if (!is_sink) {
     text += ". Any others must be computed";
   } else if (is_in_kafka(table)) {
@@ -254,9 +259,9 @@ Status check_option_scopes(const kernel::ConnectorTable& table, bool is_read, bo
                                 : spec.scope == OptionScope::kSink && is_read && !is_written;
     if (is_ignored && table.options.contains(std::string(spec.name))) {
       return Status(Code::kInvalidArgument,
-                    "table " + table.name + ": the option " + std::string(spec.name) + " is for " +
-                        (is_read ? "sinks, and this job only reads the table"
-                                 : "sources, and this job only writes to the table"));
+                    str_format("table {}: the option {} is for {}", table.name, spec.name,
+                               is_read ? "sinks, and this job only reads the table"
+                                       : "sources, and this job only writes to the table"));
     }
   }
   return Status::success();
@@ -266,23 +271,23 @@ Status check_usable_as_source_or_sink(const kernel::ConnectorTable& table, bool 
   const std::string connector = option(table, "connector");
   if (is_sink ? is_allowed({"stdin", "generator", "nexmark"}, connector)
               : connector == "stdout" || has_keyed_rows(table)) {
-    return Status(Code::kInvalidArgument, "table " + table.name + " has the connector '" +
-                                              connector + "', which cannot be used as a " +
-                                              (is_sink ? "sink" : "source"));
+    return Status(Code::kInvalidArgument,
+                  str_format("table {} has the connector '{}', which cannot be used as a {}",
+                             table.name, connector, is_sink ? "sink" : "source"));
   }
   if (is_sink && table.is_changelog) {
     return Status(Code::kInvalidArgument,
-                  "table " + table.name + " is a changelog source, so it is read-only");
+                  str_format("table {} is a changelog source, so it is read-only", table.name));
   }
   if (!is_sink && !table.key.empty() && !table.is_changelog) {
     return Status(Code::kInvalidArgument,
-                  "table " + table.name +
-                      " has a PRIMARY KEY, so a query can read it only with changes = 'upsert' or "
-                      "format = 'debezium'");
+                  str_format("table {} has a PRIMARY KEY, so a query can read it only with changes "
+                             "= 'upsert' or format = 'debezium'",
+                             table.name));
   }
   if (!is_sink && table.rotation_period > 0) {
     return Status(Code::kInvalidArgument,
-                  "table " + table.name + " has the option rotate, so it is write-only");
+                  str_format("table {} has the option rotate, so it is write-only", table.name));
   }
   return check_verbatim_column(table, is_sink);
 }
@@ -300,12 +305,12 @@ Status with_table_name(const std::string& table, const Status& status) {
   if (status.ok() || is_named) {
     return status;
   }
-  return status.with_message("table " + table + ": " + status.message());
+  return status.with_message(str_format("table {}: {}", table, status.message()));
 }
 
 Status check_options(const kernel::ConnectorTable& table) {
   const auto fail = [&](const std::string& text) {
-    return Status(Code::kInvalidArgument, "table " + table.name + ": " + text);
+    return Status(Code::kInvalidArgument, str_format("table {}: {}", table.name, text));
   };
   const std::string connector = option(table, "connector");
   if (connector.empty()) {
@@ -321,27 +326,27 @@ Status check_options(const kernel::ConnectorTable& table) {
       for (const OptionSpec& candidate : known_options()) {
         names.push_back(candidate.name);
       }
-      return fail("there is no option " + name + "; there are " + join_words(names));
+      return fail(str_format("there is no option {}; there are {}", name, join_words(names)));
     }
     if (value.empty() && name != "settings") {
-      return fail("the option " + name + " must not be empty");
+      return fail(str_format("the option {} must not be empty", name));
     }
     if (!is_allowed(spec->values, value)) {
-      return fail("the option " + name + " cannot be '" + value + "'; it can be " +
-                  join_words(spec->values));
+      return fail(str_format("the option {} cannot be '{}'; it can be {}", name, value,
+                             join_words(spec->values)));
     }
     if (int64_t number = 0; spec->is_number && (!parse_whole_number(value, number) || number < 0)) {
-      return fail("the option " + name + " must be a number, not '" + value + "'");
+      return fail(str_format("the option {} must be a number, not '{}'", name, value));
     }
     if (!is_allowed(spec->connectors, connector)) {
-      return fail("the connector " + connector + " has no option " + name);
+      return fail(str_format("the connector {} has no option {}", connector, name));
     }
   }
   for (const auto& [required_by, name] :
        {std::pair("file", "path"), std::pair("generator", "values"), std::pair("nexmark", "kind"),
         std::pair("kafka", "brokers")}) {
     if (connector == required_by && option(table, name).empty()) {
-      return fail("the connector " + connector + " needs the option " + name);
+      return fail(str_format("the connector {} needs the option {}", connector, name));
     }
   }
   const std::string conflict = find_conflicting_options(table);

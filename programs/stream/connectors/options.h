@@ -5,6 +5,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/format.h"
 #include "programs/stream/kernel/engine.h"
 
 namespace quorate::stream {
@@ -71,10 +72,9 @@ namespace quorate::stream {
 [[nodiscard]] bool is_fully_available(const kernel::ConnectorTable& table);
 
 [[nodiscard]] inline Status volatile_sink_error(const kernel::ConnectorTable& table) {
-  return Status(
-      Code::kInvalidArgument,
-      "table " + table.name +
-          " is in a volatile keyspace, which may lose the rows of a job. Choose another one");
+  return Status(Code::kInvalidArgument, str_format("table {} is in a volatile keyspace, which may "
+                                                   "lose the rows of a job. Choose another one",
+                                                   table.name));
 }
 
 // Returns true if the option may be edited before a job resumes from a checkpoint, because it does

@@ -14,6 +14,7 @@
 #include <sstream>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/names.h"
@@ -403,7 +404,8 @@ OutputFileFormat file_format_of(const kernel::ConnectorTable& table,
     if (!files.select.empty()) {
       files.select += ", ";
     }
-    files.select += (format == "json" ? json_value(column) : name + "::" + type) + " AS " + name;
+    files.select +=
+        str_format("{} AS {}", format == "json" ? json_value(column) : name + "::" + type, name);
   }
   if (format == "csv") {
     files.options += option(table, "header") == "false" ? ", HEADER false" : ", HEADER true";
@@ -412,7 +414,7 @@ OutputFileFormat file_format_of(const kernel::ConnectorTable& table,
     // Partitioned files are first written to a hidden directory. Give them the extension "part"
     // there, so that a consumer's pattern such as **/*.parquet does not match unfinished files.
     files.options += ", FILE_EXTENSION 'part', WRITE_PARTITION_COLUMNS true";
-    files.options += ", PARTITION_BY (" + *keys + ")";
+    files.options += str_format(", PARTITION_BY ({})", *keys);
   }
   return {format, !option(table, "partition_by").empty(), files};
 }

@@ -16,6 +16,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/format.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/system/descriptor.h"
@@ -102,7 +103,7 @@ Status FileFence::write(const std::function<Status()>& function) const {
   }
   RETURN_IF_ERROR(attempt_.check_lease());
   return Status(Code::kPreconditionFailed,
-                path_ + ": another job writes to the same file: " + owner_name);
+                str_format("{}: another job writes to the same file: {}", path_, owner_name));
 }
 
 namespace {
@@ -126,11 +127,11 @@ Status truncate_at(int descriptor, const std::string& name, uint64_t position) {
 Status write_at(int descriptor, const std::string& name, uint64_t position, std::string_view text) {
   struct stat file_stat = {};
   if (::fstat(descriptor, &file_stat) == 0 && static_cast<uint64_t>(file_stat.st_size) < position) {
-    return Status(Code::kPreconditionFailed,
-                  name + " has lost rows that were written before the checkpoint: it has " +
-                      std::to_string(file_stat.st_size) + " bytes instead of " +
-                      std::to_string(position) +
-                      ". Restore the file, or start the job without its state");
+    return Status(
+        Code::kPreconditionFailed,
+        str_format("{} has lost rows that were written before the checkpoint: it has {} bytes "
+                   "instead of {}. Restore the file, or start the job without its state",
+                   name, file_stat.st_size, position));
   }
   RETURN_IF_ERROR(truncate_at(descriptor, name, position));
   if (::lseek(descriptor, static_cast<off_t>(position), SEEK_SET) < 0) {
@@ -164,11 +165,12 @@ std::string csv_query(const std::vector<kernel::ColumnSpec>& columns) {
     if (!list.empty()) {
       list += " || ',' || ";
     }
-    list += ("coalesce(CASE WHEN regexp_matches(" + text) + ", '[\",\\r\\n]') OR " + text +
-            " = '' THEN '\"' || replace(" + text + ", '\"', '\"\"') || '\"' ELSE " + text +
-            " END, '')";
+    list += str_format(
+        "{}, '[\",\\r\\n]') OR {} = '' THEN '\"' || replace({}, '\"', '\"\"') || '\"' ELSE {} END, "
+        "'')",
+        "coalesce(CASE WHEN regexp_matches(" + text, text, text, text);
   }
-  return "SELECT " + list + " FROM edge";
+  return str_format("SELECT {} FROM edge", list);
 }
 
 std::string csv_header(const std::vector<kernel::ColumnSpec>& columns) {
@@ -189,7 +191,7 @@ std::string csv_header(const std::vector<kernel::ColumnSpec>& columns) {
 std::string non_finite_condition(const kernel::ColumnSpec& column) {
   const std::string name = stream::sql_identifier(column.name);
   if (column.type == "DOUBLE" || column.type == "FLOAT") {
-    return "NOT isfinite(" + name + ")";
+    return str_format("NOT isfinite({})", name);
   }
   const bool may_hold_floats = has_type(column.type, "DOUBLE") || has_type(column.type, "FLOAT") ||
                                has_type(column.type, "JSON") || has_type(column.type, "VARIANT");
@@ -213,21 +215,23 @@ std::string valid_json(const std::string& value, const std::string& condition) {
   if (condition.empty()) {
     return text;
   }
-  return "CASE WHEN " + condition + " THEN replace(replace(" + marked +
-         ", chr(1) || chr(1), ''), chr(1), '\"') ELSE " + text + " END";
+  return str_format(
+      "CASE WHEN {} THEN replace(replace({}, chr(1) || chr(1), ''), chr(1), '\"') ELSE {} END",
+      condition, marked, text);
 }
 
 std::string line_query(const std::vector<kernel::ColumnSpec>& columns, LineFormat format) {
   switch (format) {
-    case LineFormat::kJson: return "SELECT " + json_expression(columns) + " FROM edge";
+    case LineFormat::kJson: return str_format("SELECT {} FROM edge", json_expression(columns));
     case LineFormat::kCsv:
     case LineFormat::kCsvWithHeader: return csv_query(columns);
     case LineFormat::kVerbatim:
     case LineFormat::kFramed: break;
   }
   ASSERT(columns.size() == 1, "check_use() and prepare_updates() refuse other columns");
-  return "SELECT coalesce(" + stream::sql_identifier(columns.front().name) +
-         ", error('NULL cannot be written as text or raw bytes')) FROM edge";
+  return str_format(
+      "SELECT coalesce({}, error('NULL cannot be written as text or raw bytes')) FROM edge",
+      stream::sql_identifier(columns.front().name));
 }
 
 class LineSink final : public Sink {
@@ -384,8 +388,8 @@ std::string json_expression(const std::vector<kernel::ColumnSpec>& columns) {
   for (const kernel::ColumnSpec& column : columns) {
     const std::string name = stream::sql_identifier(column.name);
     if (column.is_retraction_flag) {
-      return "CASE WHEN " + name + " THEN " + object(", " + name + " := true") + " ELSE " +
-             object("") + " END";
+      return str_format("CASE WHEN {} THEN {} ELSE {} END", name,
+                        object(str_format(", {} := true", name)), object(""));
     }
     if (!list.empty()) {
       list += ", ";
@@ -405,7 +409,7 @@ std::string field_text(const kernel::ColumnSpec& column) {
   const bool is_nested = column.type.ends_with(']') || column.type.starts_with("STRUCT") ||
                          column.type.starts_with("MAP");
   if (column.is_retraction_flag) {
-    return "CASE WHEN " + stream::sql_identifier(column.name) + " THEN 'true' END";
+    return str_format("CASE WHEN {} THEN 'true' END", stream::sql_identifier(column.name));
   }
   if (is_nested) {
     return "(" + valid_json(stream::sql_identifier(column.name), non_finite_condition(column)) +
@@ -462,7 +466,7 @@ std::string value_expression(const kernel::ConnectorTable& table,
                                        : json_expression(columns);
   }
   if (may_delete) {
-    return "CASE WHEN NOT " + std::string(kernel::kDeletedColumn) + " THEN " + value + " END";
+    return str_format("CASE WHEN NOT {} THEN {} END", kernel::kDeletedColumn, value);
   }
   return value;
 }
@@ -495,14 +499,16 @@ Result<std::unique_ptr<Sink>> make_field_sink(kernel::Engine& engine,
   std::string pairs;
   for (const kernel::ColumnSpec& column : columns) {
     const std::string text = field_text(column);
-    pairs += (pairs.empty() ? "CASE WHEN " : ", CASE WHEN ") + text + " IS NOT NULL THEN [" +
-             sql_literal(column.name) + ", " + text + "] END";
+    pairs += str_format("{}{} IS NOT NULL THEN [{}, {}] END",
+                        pairs.empty() ? "CASE WHEN " : ", CASE WHEN ", text,
+                        sql_literal(column.name), text);
   }
   auto encoder = engine.compile(
       columns,
-      "SELECT CASE WHEN len(words) = 0 THEN error('all columns of a row are NULL, but an entry of "
-      "a stream needs a field') ELSE to_json(words)::VARCHAR END FROM (SELECT flatten([" +
-          pairs + "]) AS words FROM edge)");
+      str_format("SELECT CASE WHEN len(words) = 0 THEN error('all columns of a row are NULL, but "
+                 "an entry of a stream needs a field') ELSE to_json(words)::VARCHAR END FROM "
+                 "(SELECT flatten([{}]) AS words FROM edge)",
+                 pairs));
   RETURN_IF_ERROR(encoder);
   return std::unique_ptr<Sink>(
       std::make_unique<LineSink>(std::move(*encoder), LineFormat::kJson, "", std::move(output)));

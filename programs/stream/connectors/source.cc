@@ -16,6 +16,7 @@
 
 #include "base/codec.h"
 #include "base/crc.h"
+#include "base/format.h"
 #include "base/status.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/csv.h"
@@ -282,16 +283,16 @@ class LineSource final : public Source {
     restored_skipped_count_ = reader.varint();
     const uint64_t saved_checksum = reader.varint();
     if (!reader.ok()) {
-      return Status(Code::kCorrupted, "the position in " + reader_->name() + " is damaged");
+      return Status(Code::kCorrupted, str_format("the position in {} is damaged", reader_->name()));
     }
     const auto checksum = reader_->checksum_at(offset);
     if (checksum.ok() ? *checksum != saved_checksum
                       : checksum.status().code() == Code::kPreconditionFailed) {
-      return Status(Code::kPreconditionFailed,
-                    reader_->name() + " no longer matches the checkpoint in its first " +
-                        std::to_string(offset) +
-                        " bytes: it was replaced or changed. Restore "
-                        "the file, or start the job without its state");
+      return Status(
+          Code::kPreconditionFailed,
+          str_format("{} no longer matches the checkpoint in its first {} bytes: it was replaced "
+                     "or changed. Restore the file, or start the job without its state",
+                     reader_->name(), offset));
     }
     RETURN_IF_ERROR(checksum);
     // The seek below skips the lines that were read before the restart, including a CSV header. So
@@ -348,7 +349,7 @@ Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
   }
   if (descriptor < 0) {
     return Status(Code::kNotFound,
-                  "table " + table.name + ": " + name + ": " + std::strerror(errno));
+                  str_format("table {}: {}: {}", table.name, name, std::strerror(errno)));
   }
   auto reader =
       std::make_unique<LineReader>(descriptor, std::move(name), option(table, "format") == "raw");

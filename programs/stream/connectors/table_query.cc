@@ -6,6 +6,7 @@
 #include <set>
 #include <tuple>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
@@ -86,7 +87,8 @@ ColumnConversion conversion_of(const kernel::ConnectorTable& table,
   // Read seconds and milliseconds since the epoch as DOUBLE, because many programs write them with
   // a fraction. A double still has microsecond precision at that magnitude.
   const std::string unit = format == "ms" ? "1000" : "1000000";
-  return {"DOUBLE", "make_timestamp(round(" + value + "::DOUBLE * " + unit + ")::BIGINT)" + cast};
+  return {"DOUBLE",
+          str_format("make_timestamp(round({}::DOUBLE * {})::BIGINT){}", value, unit, cast)};
 }
 
 bool has_word(const std::string& text, const std::string& word) {
@@ -112,8 +114,7 @@ kernel::ConnectorTable with_deletion_guards(kernel::ConnectorTable table) {
         (name == table.event_time && has_word(lower_case(expression), "_timestamp"))) {
       key_expressions += lower_case(expression) + " ";
     } else {
-      expression =
-          "CASE WHEN NOT " + std::string(kernel::kDeletedColumn) + " THEN " + expression + " END";
+      expression = str_format("CASE WHEN NOT {} THEN {} END", kernel::kDeletedColumn, expression);
     }
   }
   return table;
@@ -149,12 +150,13 @@ std::string conversion_query(const kernel::ConnectorTable& table,
     if (!columns.empty()) {
       columns += ", ";
     }
-    columns +=
-        (value->empty() ? "NULL::" + column.type : conversion_of(table, column, *value).value) +
-        " AS " + stream::sql_identifier(column.name);
+    columns += str_format(
+        "{} AS {}",
+        value->empty() ? "NULL::" + column.type : conversion_of(table, column, *value).value,
+        stream::sql_identifier(column.name));
     ++value;
   }
-  return "SELECT " + columns + " FROM " + from;
+  return str_format("SELECT {} FROM {}", columns, from);
 }
 
 std::string table_query(const kernel::ConnectorTable& table, const std::string& from) {
@@ -164,9 +166,9 @@ std::string table_query(const kernel::ConnectorTable& table, const std::string& 
     if (column.name == table.arrival_column) {
       value = "NULL::TIMESTAMP AS " + value;
     } else if (table.is_changelog && std::ranges::count(table.key, column.name) > 0) {
-      value = "CASE WHEN " + value + " IS NULL THEN error(" +
-              sql_literal("the key " + column.name + " is missing or NULL") + ") ELSE " + value +
-              " END AS " + value;
+      value = str_format("CASE WHEN {} IS NULL THEN error({}) ELSE {} END AS {}", value,
+                         sql_literal(str_format("the key {} is missing or NULL", column.name)),
+                         value, value);
     }
     if (!columns.empty()) {
       columns += ", ";
@@ -174,9 +176,9 @@ std::string table_query(const kernel::ConnectorTable& table, const std::string& 
     columns += value;
   }
   const std::string watermark = option(table, "watermark");
-  return "SELECT *, CAST(" + (watermark.empty() ? "NULL" : watermark) +
-         " AS TIMESTAMP) AS \"the watermark\" FROM (SELECT " + columns + " FROM " +
-         kernel::with_computed_columns(with_deletion_guards(table), from) + ")";
+  return str_format("SELECT *, CAST({} AS TIMESTAMP) AS \"the watermark\" FROM (SELECT {} FROM {})",
+                    watermark.empty() ? "NULL" : watermark, columns,
+                    kernel::with_computed_columns(with_deletion_guards(table), from));
 }
 
 std::string generator_query(const kernel::ConnectorTable& table) {
@@ -187,8 +189,8 @@ std::string generator_query(const kernel::ConnectorTable& table) {
     }
     names += stream::sql_identifier(column.name);
   }
-  return "(SELECT " + option(table, "values") + " FROM edge) AS " +
-         stream::sql_identifier(table.name) + "(" + names + ")";
+  return str_format("(SELECT {} FROM edge) AS {}({})", option(table, "values"),
+                    stream::sql_identifier(table.name), names);
 }
 
 Status check_expressions(kernel::Engine& engine, const kernel::ConnectorTable& table) {
@@ -199,14 +201,17 @@ Status check_expressions(kernel::Engine& engine, const kernel::ConnectorTable& t
   const std::tuple<const char*, std::vector<kernel::ColumnSpec>, std::string> queries[] = {
       {"values", {{"n", "BIGINT"}}, conversion_query(table, names, generator_query(table))},
       {"watermark", table.columns,
-       "SELECT CAST(" + option(table, "watermark") + " AS TIMESTAMP) FROM edge"},
-      {"key", table.columns, "SELECT (" + option(table, "key") + ")::VARCHAR FROM edge"},
-      {"member", table.columns, "SELECT (" + option(table, "member") + ")::VARCHAR FROM edge"},
-      {"score", table.columns, "SELECT (" + option(table, "score") + ")::DOUBLE FROM edge"},
-      {"headers", table.columns, "SELECT map_entries(" + option(table, "headers") + ") FROM edge"},
+       str_format("SELECT CAST({} AS TIMESTAMP) FROM edge", option(table, "watermark"))},
+      {"key", table.columns, str_format("SELECT ({})::VARCHAR FROM edge", option(table, "key"))},
+      {"member", table.columns,
+       str_format("SELECT ({})::VARCHAR FROM edge", option(table, "member"))},
+      {"score", table.columns, str_format("SELECT ({})::DOUBLE FROM edge", option(table, "score"))},
+      {"headers", table.columns,
+       str_format("SELECT map_entries({}) FROM edge", option(table, "headers"))},
       {"timestamp", table.columns,
-       "SELECT (" + option(table, "timestamp") + ")::TIMESTAMP FROM edge"},
-      {"value", table.columns, "SELECT (" + option(table, "value") + ")::VARCHAR FROM edge"}};
+       str_format("SELECT ({})::TIMESTAMP FROM edge", option(table, "timestamp"))},
+      {"value", table.columns,
+       str_format("SELECT ({})::VARCHAR FROM edge", option(table, "value"))}};
   for (const auto& [name, columns, query] : queries) {
     if (option(table, name).empty()) {
       continue;
@@ -222,8 +227,8 @@ Status check_expressions(kernel::Engine& engine, const kernel::ConnectorTable& t
       status = chain->push(first, [](kernel::Batch&) { return Status::success(); });
     }
     if (!status.ok()) {
-      return status.with_message("table " + table.name + ": the option " + name + ": " +
-                                 status.message());
+      return status.with_message(
+          str_format("table {}: the option {}: {}", table.name, name, status.message()));
     }
   }
   return Status::success();

@@ -8,6 +8,7 @@
 #include <tuple>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/stream/connectors/names.h"
 
 namespace quorate::stream {
@@ -208,7 +209,7 @@ Result<std::unique_ptr<Sink>> make_table_sink(kernel::Engine& engine,
     }
     list += numbered.back().name + "::VARCHAR";
   }
-  auto formatter = engine.compile(numbered, "SELECT " + list + " FROM edge");
+  auto formatter = engine.compile(numbered, str_format("SELECT {} FROM edge", list));
   RETURN_IF_ERROR(formatter);
   return std::unique_ptr<Sink>(std::make_unique<TextTableSink>(std::move(*formatter),
                                                                std::move(names), std::move(write),

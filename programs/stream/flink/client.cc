@@ -9,6 +9,7 @@
 #include <set>
 #include <thread>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "base/text.h"
 
@@ -108,7 +109,7 @@ Result<json::value> call_api(client::HttpClient& http, const std::string& method
   boost::system::error_code error;
   json::value value = json::parse(response->body, error);
   if (error) {
-    return Status(Code::kUnavailable, "Flink: " + path + " did not return JSON");
+    return Status(Code::kUnavailable, str_format("Flink: {} did not return JSON", path));
   }
   return value;
 }
@@ -155,10 +156,11 @@ Result<RunnerOptions> RunnerOptions::parse(std::string_view text) {
     rest.remove_prefix(std::min(option.size() + 1, rest.size()));
   }
   if (!is_valid) {
-    return Status(Code::kInvalidArgument,
-                  "there is no runner '" + std::string(text) +
-                      "'. Write flink=http://GATEWAY:8083, optionally followed by ,state=rocksdb "
-                      "or ,web=http://JOBMANAGER:8081 or ,checkpoint=PATH");
+    return Status(
+        Code::kInvalidArgument,
+        str_format("there is no runner '{}'. Write flink=http://GATEWAY:8083, optionally followed "
+                   "by ,state=rocksdb or ,web=http://JOBMANAGER:8081 or ,checkpoint=PATH",
+                   text));
   }
   return options;
 }
@@ -195,7 +197,7 @@ std::string FlinkClient::checkpoint_folder(const std::string& id) const {
   if (root.empty()) {
     return "";
   }
-  return root.substr(0, root.find_last_not_of('/') + 1) + "/" + id + "/";
+  return str_format("{}/{}/", root.substr(0, root.find_last_not_of('/') + 1), id);
 }
 
 Status FlinkClient::check_version() {
@@ -206,9 +208,10 @@ Status FlinkClient::check_version() {
   for (const std::string& version :
        {text_at(*gateway, "/version"), text_at(*job_manager, "/flink-version")}) {
     if (!version.starts_with(kFlinkRelease)) {
-      return Status(Code::kPreconditionFailed, "this release of Quorate needs Flink " +
-                                                   std::string(kFlinkRelease) +
-                                                   "x, but the cluster runs Flink " + version);
+      return Status(
+          Code::kPreconditionFailed,
+          str_format("this release of Quorate needs Flink {}x, but the cluster runs Flink {}",
+                     kFlinkRelease, version));
     }
   }
   return Status::success();
@@ -255,7 +258,8 @@ Result<json::value> FlinkClient::run(const std::string& session, const std::stri
   const auto submitted =
       call_api(gateway_, "POST", session + "/statements", {{"statement", statement}});
   RETURN_IF_ERROR(submitted);
-  const std::string operation = session + "/operations/" + text_at(*submitted, "/operationHandle");
+  const std::string operation =
+      str_format("{}/operations/{}", session, text_at(*submitted, "/operationHandle"));
   while (true) {
     const auto status = call_api(gateway_, "GET", operation + "/status");
     RETURN_IF_ERROR(status);
@@ -279,11 +283,11 @@ Status FlinkClient::stop(const std::string& id) {
     return cancel(id);
   }
   // Requests with the same trigger id share one savepoint.
-  auto result = call_api(*job_manager_, "POST", "/jobs/" + id + "/stop",
+  auto result = call_api(*job_manager_, "POST", str_format("/jobs/{}/stop", id),
                          {{"targetDirectory", directory}, {"triggerId", id}});
   while (result.ok() && text_at(*result, "/status/id") != "COMPLETED") {
     std::this_thread::sleep_for(kOperationPollInterval);
-    result = call_api(*job_manager_, "GET", "/jobs/" + id + "/savepoints/" + id);
+    result = call_api(*job_manager_, "GET", str_format("/jobs/{}/savepoints/{}", id, id));
   }
   if (!result.ok() || text_at(*result, "/operation/location").empty()) {
     return cancel(id);
@@ -292,7 +296,7 @@ Status FlinkClient::stop(const std::string& id) {
 }
 
 Status FlinkClient::cancel(const std::string& id) {
-  return call_api(*job_manager_, "PATCH", "/jobs/" + id + "?mode=cancel").status();
+  return call_api(*job_manager_, "PATCH", str_format("/jobs/{}?mode=cancel", id)).status();
 }
 
 Status FlinkClient::wait_for_fresh_responses() {
@@ -314,7 +318,7 @@ Result<std::vector<FlinkJobStatus>> FlinkClient::jobs() {
 }
 
 Result<FlinkCheckpoint> FlinkClient::last_checkpoint(const std::string& id) {
-  const auto checkpoints = call_api(*job_manager_, "GET", "/jobs/" + id + "/checkpoints");
+  const auto checkpoints = call_api(*job_manager_, "GET", str_format("/jobs/{}/checkpoints", id));
   RETURN_IF_ERROR(checkpoints);
   // Any other savepoint commits no output, so the last checkpoint is still valid after it.
   const bool is_final =
@@ -332,14 +336,15 @@ Result<FlinkCheckpoint> FlinkClient::last_checkpoint(const std::string& id) {
 }
 
 Result<FlinkError> FlinkClient::last_error(const std::string& id) {
-  const auto errors = call_api(*job_manager_, "GET", "/jobs/" + id + "/exceptions?maxExceptions=1");
+  const auto errors =
+      call_api(*job_manager_, "GET", str_format("/jobs/{}/exceptions?maxExceptions=1", id));
   RETURN_IF_ERROR(errors);
   return FlinkError{root_cause(text_at(*errors, "/exceptionHistory/entries/0/stacktrace")),
                     count_at(*errors, "/exceptionHistory/entries/0/timestamp")};
 }
 
 Result<uint64_t> FlinkClient::consecutive_failures(const std::string& id, uint64_t recovery_ms) {
-  const auto errors = call_api(*job_manager_, "GET", "/jobs/" + id + "/exceptions");
+  const auto errors = call_api(*job_manager_, "GET", str_format("/jobs/{}/exceptions", id));
   RETURN_IF_ERROR(errors);
   const json::array entries = list_at(*errors, "/exceptionHistory/entries");  // the newest first
   const auto recovery =
@@ -389,8 +394,8 @@ Result<FlinkMetrics> FlinkClient::metrics(const std::string& id) {
     if (text_at(vertex, "/name").starts_with("Source: ")) {
       totals.rows += count_at(vertex, "/metrics/read-records");
     }
-    RETURN_IF_ERROR(
-        add_metrics("/jobs/" + id + "/vertices/" + text_at(vertex, "/id"), totals, watermarks));
+    RETURN_IF_ERROR(add_metrics(str_format("/jobs/{}/vertices/{}", id, text_at(vertex, "/id")),
+                                totals, watermarks));
   }
   totals.watermark_ms = totals.lacks_watermark ? 0 : watermarks.lowest();
   totals.slow_partition = totals.has_timed_step ? watermarks.slow_partition() : "";
@@ -402,7 +407,8 @@ Status FlinkClient::add_metrics(const std::string& vertex, FlinkMetrics& metrics
   const std::string path = vertex + "/subtasks/metrics";
   const auto read = [&](const std::string& aggregate, const std::string& name) -> Result<uint64_t> {
     const auto value =
-        call_api(*job_manager_, "GET", path + "?agg=" + aggregate + "&get=" + percent_encode(name));
+        call_api(*job_manager_, "GET",
+                 str_format("{}?agg={}&get={}", path, aggregate, percent_encode(name)));
     RETURN_IF_ERROR(value);
     return count_at(*value, "/0/" + aggregate);
   };
@@ -437,8 +443,8 @@ Status FlinkClient::add_metrics(const std::string& vertex, FlinkMetrics& metrics
 }
 
 std::string FlinkClient::web_ui_url(const FlinkJobStatus& job) const {
-  return job_manager_url_ + "/#/job/" + (job.has_ended() ? "completed/" : "running/") + job.id +
-         "/overview";
+  return str_format("{}/#/job/{}{}/overview", job_manager_url_,
+                    job.has_ended() ? "completed/" : "running/", job.id);
 }
 
 }  // namespace quorate::stream::flink

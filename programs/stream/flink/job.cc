@@ -9,6 +9,7 @@
 #include <thread>
 #include <tuple>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "programs/stream/connectors/cluster/table_version_guard.h"
 #include "programs/stream/flink/client.h"
@@ -112,8 +113,10 @@ Status send_until_known(Client& client, const verbs::CommitCheckpoint& commit) {
 }
 
 std::string too_few_slots_error(uint64_t parallelism) {
-  return "too few free task slots: the job needs " + std::to_string(parallelism) +
-         ". Add task managers, cancel other jobs, or use 'quorate stream rescale'";
+  return str_format(
+      "too few free task slots: the job needs {}. Add task managers, cancel other jobs, or use "
+      "'quorate stream rescale'",
+      parallelism);
 }
 
 // Returns a job id for Flink, which has 32 hexadecimal digits.
@@ -130,7 +133,7 @@ class FlinkAttempt {
       : client_(client),
         assignment_(assignment),
         runner_(std::move(runner)),
-        run_name_prefix_("quorate/" + assignment.worker.pool + "/" + assignment.job + "@"),
+        run_name_prefix_(str_format("quorate/{}/{}@", assignment.worker.pool, assignment.job)),
         checkpoint_number_(assignment.checkpoint_number) {}
 
   Status run();
@@ -146,8 +149,8 @@ class FlinkAttempt {
     return {assignment_.submitted_at_ms, checkpoint_number_, assignment_.parallelism};
   }
   [[nodiscard]] std::string name_of(const FlinkRunKey& key) const {
-    return run_name_prefix_ + std::to_string(key.submitted_at_ms) + "." +
-           std::to_string(key.checkpoint) + "." + std::to_string(key.parallelism);
+    return str_format("{}{}.{}.{}", run_name_prefix_, key.submitted_at_ms, key.checkpoint,
+                      key.parallelism);
   }
   [[nodiscard]] std::optional<FlinkRunKey> key_of(const FlinkJobStatus& job) const;
   // Returns the last error, or the reason why the run makes no progress. It is usually empty.
@@ -295,7 +298,7 @@ Result<flink::TranslatedJob> FlinkAttempt::translate(TableVersionGuard* guard) {
                                        .saved = std::move(*saved),
                                        .drop_state = is_edit ? assignment_.drop_state : ""};
   if (guard != nullptr) {
-    options.job = assignment_.worker.pool + "/" + assignment_.job;
+    options.job = str_format("{}/{}", assignment_.worker.pool, assignment_.job);
     options.inspect = [&](const std::vector<kernel::Statement>& statements) {
       return guard->open(statements, run_.table_versions, true);
     };
@@ -369,11 +372,10 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
   if (runner_.state_backend != run_.state_backend && !run_.state_path.empty() &&
       !run_.state_path.contains("/savepoint-")) {
     return Status(Code::kPreconditionFailed,
-                  "the job has stopped without a savepoint, so its state backend cannot change. "
-                  "Submit it " +
-                      (run_.state_backend.empty() ? "without ,state=" + runner_.state_backend
-                                                  : "with ,state=" + run_.state_backend) +
-                      " first, and change that while it runs");
+                  str_format("the job has stopped without a savepoint, so its state backend cannot "
+                             "change. Submit it {} first, and change that while it runs",
+                             run_.state_backend.empty() ? "without ,state=" + runner_.state_backend
+                                                        : "with ,state=" + run_.state_backend));
   }
   const auto details =
       send_request(client_, verbs::Info{assignment_.job, assignment_.worker.pool}).wait();
@@ -408,18 +410,19 @@ Result<std::string> FlinkAttempt::submit(const FlinkRunKey& key, const flink::Tr
   if (submitted.status().code() != Code::kInvalidArgument || !run_.state_path.ends_with('/')) {
     return submitted;
   }
-  return submitted.status().with_message(submitted.status().message() + "\n" + lost_state_hint());
+  return submitted.status().with_message(
+      str_format("{}\n{}", submitted.status().message(), lost_state_hint()));
 }
 
 std::string FlinkAttempt::lost_state_hint() const {
-  std::string hint =
-      "Name the job's newest checkpoint or savepoint: quorate stream submit SCRIPT --name " +
-      assignment_.job + " --from " + assignment_.job + " --runner flink=" + runner_.gateway +
-      ",checkpoint=PATH";
+  std::string hint = str_format(
+      "Name the job's newest checkpoint or savepoint: quorate stream submit SCRIPT --name {} "
+      "--from {} --runner flink={},checkpoint=PATH",
+      assignment_.job, assignment_.job, runner_.gateway);
   if (run_.last_known_path.empty()) {
     return hint + "\nIf it has none, start the job over";
   }
-  return hint + "\nThe last one that was recorded is " + run_.last_known_path;
+  return str_format("{}\nThe last one that was recorded is {}", hint, run_.last_known_path);
 }
 
 // The gateway may still be planning this run for a worker that has died. Both submissions get the
@@ -503,7 +506,7 @@ Status FlinkAttempt::monitor_run() {
     }
     if (job_status_.state != "FINISHED") {
       return Status(Code::kInvalidArgument,
-                    "the job is " + job_status_.state + " in Flink\n" + error_);
+                    str_format("the job is {} in Flink\n{}", job_status_.state, error_));
     }
     break;
   }

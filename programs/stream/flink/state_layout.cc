@@ -6,6 +6,7 @@
 #include <set>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/plan/edit.h"
 
@@ -30,7 +31,7 @@ void name_sql_state(const JobPlan& job, const StateLayout& saved, const StateTra
            });
   };
   if (std::ranges::any_of(layout.description.steps, is_new)) {
-    layout.names.push_back({kSqlPart, "@" + std::to_string(submitted_at_ms)});
+    layout.names.push_back({kSqlPart, str_format("@{}", submitted_at_ms)});
   } else if (const std::string name = saved.sql_state_name(); !name.empty()) {
     layout.names.push_back({kSqlPart, name});
   }
@@ -40,9 +41,9 @@ StateLayout new_layout(const JobPlan& job, uint64_t submitted_at_ms) {
   StateLayout layout{.description = describe_state(job)};
   const auto add = [&](const std::string& part, const std::string& label) {
     if (std::ranges::count(layout.names, part, &StateName::part) == 0) {
-      const std::string serial =
-          std::to_string(submitted_at_ms) + "." + std::to_string(layout.names.size());
-      layout.names.push_back({.part = part, .name = label + "@" + serial, .is_new = true});
+      const std::string serial = str_format("{}.{}", submitted_at_ms, layout.names.size());
+      layout.names.push_back(
+          {.part = part, .name = str_format("{}@{}", label, serial), .is_new = true});
     }
   };
   for (const TableDescription& source : layout.description.sources) {
@@ -106,9 +107,9 @@ Result<StateLayout> plan_layout(const JobPlan& job, const std::optional<StateLay
   for (const StateName& state : saved->names) {
     if (heirs.count(state.part) > 1) {
       return Status(Code::kPreconditionFailed,
-                    "Flink cannot copy the state of the step " +
-                        state.name.substr(0, state.name.rfind('@')) +
-                        " for another query. Make its view a MATERIALIZED VIEW");
+                    str_format("Flink cannot copy the state of the step {} for another query. Make "
+                               "its view a MATERIALIZED VIEW",
+                               state.name.substr(0, state.name.rfind('@'))));
     }
     if (const auto heir = heirs.find(state.part); heir != heirs.end()) {
       layout.state_of(heir->second) = {heir->second, state.name, state.start_offsets};
@@ -127,8 +128,9 @@ Status check_sql_state(const JobPlan& job, const StateLayout& saved, const State
     const auto state = std::ranges::find(current.names, source_part(source.name), &StateName::part);
     if (!state->is_new && !is_unbounded(job.tables().at(source.name))) {
       return Status(Code::kPreconditionFailed,
-                    "in Flink, a job with the bounded source " + source.name +
-                        " can only change its options and the code of its Python functions");
+                    str_format("in Flink, a job with the bounded source {} can only change its "
+                               "options and the code of its Python functions",
+                               source.name));
     }
   }
   if (std::ranges::all_of(saved.sql_steps,

@@ -12,6 +12,7 @@
 #include <string>
 #include <vector>
 
+#include "base/format.h"
 #include "programs/stream/plan/state_description.h"
 
 namespace quorate::stream::flink {
@@ -32,7 +33,7 @@ struct StateName {
 [[nodiscard]] inline std::string source_part(const std::string& table) { return "source " + table; }
 [[nodiscard]] inline std::string sink_part(const std::string& table) { return "sink " + table; }
 [[nodiscard]] inline std::string step_part(size_t query, size_t node) {
-  return "step " + std::to_string(query) + "." + std::to_string(node);
+  return str_format("step {}.{}", query, node);
 }
 
 struct StateLayout {

@@ -7,6 +7,7 @@
 #include <set>
 #include <sstream>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/kafka/client.h"
 #include "programs/stream/connectors/kafka/source.h"
@@ -43,7 +44,7 @@ Result<std::string> jaas_config(Properties& properties) {
   login += mechanism == "PLAIN" ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
   login += " required";
   for (const std::string name : {"username", "password"}) {
-    login += " " + name + "=\"";
+    login += str_format(" {}=\"", name);
     for (const char byte : properties["sasl." + name]) {
       if (byte == '"' || byte == '\\') {
         login += std::string{'\\', byte};
@@ -82,7 +83,8 @@ Result<Properties> client_settings(const kernel::ConnectorTable& table, bool rea
     if (name.ends_with(".location") && kJavaSettingNames.contains(pem_setting_name)) {
       std::ostringstream text;
       if (reads_files && !(text << std::ifstream(value).rdbuf())) {
-        return Status(Code::kUnavailable, "cannot read " + value + ", which " + name + " names");
+        return Status(Code::kUnavailable,
+                      str_format("cannot read {}, which {} names", value, name));
       }
       name = pem_setting_name;
       value = text.str();
@@ -136,10 +138,10 @@ std::string create_table(const std::string& name, const std::string& columns,
                          const Properties& options) {
   std::string list;
   for (const auto& [key, value] : options) {
-    add_item(list, flink_string(key) + " = " + flink_string(value));
+    add_item(list, str_format("{} = {}", flink_string(key), flink_string(value)));
   }
-  return "CREATE TEMPORARY TABLE " + flink_identifier(name) + " (" + columns + ") WITH (" + list +
-         ")";
+  return str_format("CREATE TEMPORARY TABLE {} ({}) WITH ({})", flink_identifier(name), columns,
+                    list);
 }
 
 // The rows of `query` go through the operators that `options` select, and become the table `name`.
@@ -154,12 +156,13 @@ struct Bridge {
   void define(FlinkStatements& statements) {
     options.insert({{"connector", "quorate-bridge"}, {"bridge", name}});
     if (has_rowtime) {
-      add_item(output_columns, "WATERMARK FOR " + flink_identifier(kernel::kFlinkRowtime) +
-                                   " AS SOURCE_WATERMARK()");
+      add_item(output_columns, str_format("WATERMARK FOR {} AS SOURCE_WATERMARK()",
+                                          flink_identifier(kernel::kFlinkRowtime)));
     }
     statements.definitions.push_back(create_table(name + "$input", input_columns, options));
     statements.definitions.push_back(create_table(name, output_columns, options));
-    statements.inserts.push_back("INSERT INTO " + flink_identifier(name + "$input") + " " + query);
+    statements.inserts.push_back(
+        str_format("INSERT INTO {} {}", flink_identifier(name + "$input"), query));
   }
 };
 
@@ -174,9 +177,9 @@ struct FormatColumns {
 
   // `field` is the name in the message, and `column` the name in Flink.
   void add(const std::string& field, const std::string& column, const FlinkValue& value) {
-    add_item(definitions, flink_identifier(column) + " " + value.flink_type);
+    add_item(definitions, str_format("{} {}", flink_identifier(column), value.flink_type));
     names += (count++ == 0 ? "" : ";") + column;
-    add_item(descriptors, json_string(field) + ":" + value.descriptor);
+    add_item(descriptors, str_format("{}:{}", json_string(field), value.descriptor));
   }
 
   // `prefix` is "key." or "value." for Kafka, and empty for a file.
@@ -241,11 +244,11 @@ class SourceTranslator {
     std::string list = has_time ? flink_identifier(kernel::kFlinkRowtime) : "";
     for (const kernel::ColumnSpec& column : table_.columns) {
       if (values_.contains(column.name)) {
-        add_item(list, "CASE WHEN " + is_needed_sql(column.name) + " THEN " +
-                           values_.at(column.name).sql + " END AS " + value_name(column.name));
+        add_item(list, str_format("CASE WHEN {} THEN {} END AS {}", is_needed_sql(column.name),
+                                  values_.at(column.name).sql, value_name(column.name)));
       }
     }
-    std::string rows = "SELECT " + list + " FROM " + from_;
+    std::string rows = str_format("SELECT {} FROM {}", list, from_);
     if (has_time && combined_query.needs_event_time) {
       rows += " WHERE " + flink_assertion(values_.at(table_.event_time).sql + " IS NOT NULL",
                                           "this job needs an event time in each row");
@@ -254,8 +257,8 @@ class SourceTranslator {
     RETURN_IF_ERROR(view);
     statements.definitions.push_back(create_table(state_name_, definitions_, options_));
     bridge_.define(statements);
-    statements.definitions.push_back("CREATE TEMPORARY VIEW " + flink_identifier(table_.name) +
-                                     " AS " + *view);
+    statements.definitions.push_back(
+        str_format("CREATE TEMPORARY VIEW {} AS {}", flink_identifier(table_.name), *view));
     statements.queries += statements.definitions.back();
     return Status::success();
   }
@@ -305,11 +308,11 @@ class SourceTranslator {
       if (!is_required[i]) {
         continue;
       }
-      const std::string column = "$field" + std::to_string(i);
+      const std::string column = str_format("$field{}", i);
       const auto value = value_of_type(engine_, inputs[i].type, flink_identifier(column));
       RETURN_IF_ERROR(value);
       if (std::ranges::count(table_.key, inputs[i].name) > 0) {
-        key_indexes += ";" + std::to_string(fields.count);
+        key_indexes += str_format(";{}", fields.count);
       }
       fields.add(inputs[i].name, column, values_[inputs[i].name] = *value);
     }
@@ -331,12 +334,13 @@ class SourceTranslator {
     FormatColumns fields;
     std::string key_indexes;
     for (size_t i = 0; are_key_columns_parsed && i < table_.key.size(); ++i) {
-      const std::string column = "$key" + std::to_string(i);
+      const std::string column = str_format("$key{}", i);
       FlinkValue& value = values_.at(table_.key[i]);
       fields.add(table_.key[i], column, value);
-      key_indexes += ";" + std::to_string(i);
-      value.sql = is_debezium_ ? "COALESCE(" + value.sql + ", " + flink_identifier(column) + ")"
-                               : "COALESCE(" + flink_identifier(column) + ", " + value.sql + ")";
+      key_indexes += str_format(";{}", i);
+      value.sql = is_debezium_
+                      ? str_format("COALESCE({}, {})", value.sql, flink_identifier(column))
+                      : str_format("COALESCE({}, {})", flink_identifier(column), value.sql);
     }
     const auto value = value_of_type(
         engine_, key_column == table_.metadata_columns.end() ? "VARCHAR" : key_column->type,
@@ -360,9 +364,10 @@ class SourceTranslator {
       RETURN_IF_ERROR(value);
       const bool is_headers = column.name == "_headers";
       const std::string definition =
-          name + " " + (is_headers ? "MAP<STRING, BYTES>" : value->flink_type);
+          str_format("{} {}", name, is_headers ? "MAP<STRING, BYTES>" : value->flink_type);
       add_item(bridge_.input_columns, definition);
-      add_item(definitions_, definition + " METADATA FROM '" + column.name.substr(1) + "' VIRTUAL");
+      add_item(definitions_,
+               str_format("{} METADATA FROM '{}' VIRTUAL", definition, column.name.substr(1)));
       if (is_headers) {
         value->sql = flink_call("read_headers", value->descriptor, {name});
       }
@@ -379,7 +384,7 @@ class SourceTranslator {
     const auto value = value_of_type(engine_, "TIMESTAMP", "`$arrival`");
     RETURN_IF_ERROR(value);
     values_[table_.arrival_column] = *value;
-    add_item(bridge_.output_columns, value->sql + " " + value->flink_type);
+    add_item(bridge_.output_columns, str_format("{} {}", value->sql, value->flink_type));
     const bool is_rowtime = bridge_.has_rowtime && table_.event_time == table_.arrival_column;
     add_item(bridge_.output_columns, is_rowtime ? rowtime_column() : "");
     bridge_.options["arrival"] = is_rowtime ? "rowtime" : "column";
@@ -401,14 +406,16 @@ class SourceTranslator {
          ++column) {
       auto value = engine_.flink_value(values, column->expression);
       if (value.ok() && value->may_fail && skips_errors_) {
-        value = engine_.flink_value(values, "TRY(" + column->expression + ")");
+        value = engine_.flink_value(values, str_format("TRY({})", column->expression));
       }
       RETURN_IF_ERROR(value);
       values[column->name] = *value;
     }
     // A row without a time needs a valid rowtime, which must not advance the watermark.
-    add_item(definitions_, time + " AS CAST(COALESCE(" + values.at(table_.event_time).sql +
-                               ", TIMESTAMP '1970-01-01 00:00:00.001') AS TIMESTAMP(3))");
+    add_item(
+        definitions_,
+        str_format("{} AS CAST(COALESCE({}, TIMESTAMP '1970-01-01 00:00:00.001') AS TIMESTAMP(3))",
+                   time, values.at(table_.event_time).sql));
     return Status::success();
   }
 
@@ -420,8 +427,10 @@ class SourceTranslator {
   // watermark of 0 would silently drop the row.
   Status add_watermark(const kernel::FlinkQuery& combined_query) {
     if (!table_.watermark_delay || *table_.watermark_delay % kernel::kFlinkTimeUnitMicros != 0) {
-      return unsupported("the watermark of table " + table_.name +
-                         ", which must be a column minus a constant number of milliseconds");
+      return unsupported(
+          str_format("the watermark of table {}, which must be a column minus a constant number of "
+                     "milliseconds",
+                     table_.name));
     }
     const kernel::Time delay = *table_.watermark_delay;
     const kernel::Time lag =
@@ -437,12 +446,13 @@ class SourceTranslator {
     const std::string time = flink_identifier(kernel::kFlinkRowtime);
     const kernel::Time future_skew_max =
         table_.future_skew_max > 0 ? table_.future_skew_max : kDefaultFutureSkewMaxMicros;
-    add_item(definitions_, "WATERMARK FOR " + time + " AS CASE WHEN " +
-                               flink_assertion(time + " > TIMESTAMP '1970-01-01 00:00:00'",
-                                               "an event time must be after the start of 1970") +
-                               " AND " + time + " <= LOCALTIMESTAMP + " +
-                               flink_interval(delay + future_skew_max) + " THEN " + time + " - " +
-                               flink_interval(lag) + " END");
+    add_item(
+        definitions_,
+        str_format(
+            "WATERMARK FOR {} AS CASE WHEN {} AND {} <= LOCALTIMESTAMP + {} THEN {} - {} END", time,
+            flink_assertion(time + " > TIMESTAMP '1970-01-01 00:00:00'",
+                            "an event time must be after the start of 1970"),
+            time, flink_interval(delay + future_skew_max), time, flink_interval(lag)));
     // There is no default: Flink's timeout also expires for a partition with unread messages, whose
     // rows are then dropped as late.
     if (const std::string idle = option(table_, "idle"); !idle.empty()) {
@@ -454,20 +464,20 @@ class SourceTranslator {
   // Flink cannot catch an error. So if errors are skipped, DuckDB computes the value inside a list,
   // which is NULL only after an error.
   Status add_computed(const kernel::ComputedColumn& column) {
-    const std::string name = "computed" + std::to_string(values_.size());
+    const std::string name = str_format("computed{}", values_.size());
     auto value = engine_.flink_value(values_, column.expression, name + "_result");
     RETURN_IF_ERROR(value);
     std::string from_suffix = value->join_clause;
     if (value->may_fail && skips_errors_) {
-      const auto list =
-          engine_.flink_value(values_, "TRY([" + column.expression + "])", name + "_result");
+      const auto list = engine_.flink_value(values_, str_format("TRY([{}])", column.expression),
+                                            name + "_result");
       RETURN_IF_ERROR(list);
-      from_suffix = list->join_clause + " WHERE " + list->sql + " IS NOT NULL OR NOT (" +
-                    is_needed_sql(column.name) + ")";
+      from_suffix = str_format("{} WHERE {} IS NOT NULL OR NOT ({})", list->join_clause, list->sql,
+                               is_needed_sql(column.name));
       value->sql = flink_call("member", value->descriptor, {list->sql, "0"});
     }
-    from_ = "(SELECT *, " + std::exchange(value->sql, name) + " AS " + name + " FROM " + from_ +
-            from_suffix + ")";
+    from_ = str_format("(SELECT *, {} AS {} FROM {}{})", std::exchange(value->sql, name), name,
+                       from_, from_suffix);
     values_[column.name] = *value;
     return Status::success();
   }
@@ -478,18 +488,20 @@ class SourceTranslator {
     std::string has_key = "TRUE";
     for (const std::string& name : table_.key) {
       if (!values_.at(name).is_groupable) {
-        return unsupported("the type " + values_.at(name).type + " in the PRIMARY KEY of table " +
-                           table_.name);
+        return unsupported(str_format("the type {} in the PRIMARY KEY of table {}",
+                                      values_.at(name).type, table_.name));
       }
       add_item(keys, value_name(name));
-      has_key += " AND " + value_name(name) + " IS NOT NULL";
+      has_key += str_format(" AND {} IS NOT NULL", value_name(name));
     }
     if (!skips_errors_ && !is_debezium_) {
-      has_key = flink_assertion(has_key, "the key of table " + table_.name + " is missing or NULL");
+      has_key = flink_assertion(has_key,
+                                str_format("the key of table {} is missing or NULL", table_.name));
     }
-    return "SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY " + keys +
-           " ORDER BY PROCTIME() DESC) AS `$age` FROM (" + changes + ") WHERE " + has_key +
-           ") WHERE `$age` = 1 AND " + value_name(kernel::kDeletedColumn) + " IS NOT TRUE";
+    return str_format(
+        "SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY {} ORDER BY PROCTIME() DESC) AS "
+        "`$age` FROM ({}) WHERE {}) WHERE `$age` = 1 AND {} IS NOT TRUE",
+        keys, changes, has_key, value_name(kernel::kDeletedColumn));
   }
 
   kernel::Engine& engine_;
@@ -512,7 +524,7 @@ class SinkTranslator {
 
   Status translate(const kernel::Plan& plan, const std::string& name, FlinkStatements& statements) {
     for (const kernel::ColumnSpec& column : table_.columns) {
-      const auto value = value_of_type(engine_, column.type, "r" + std::to_string(columns_.size()));
+      const auto value = value_of_type(engine_, column.type, str_format("r{}", columns_.size()));
       RETURN_IF_ERROR(value);
       columns_[column.name] = *value;
     }
@@ -525,25 +537,25 @@ class SinkTranslator {
     if (plan.is_updating() && has_key) {
       options_["connector"] = "upsert-kafka";
       options_.erase("key.fields");
-      add_item(definitions_, "PRIMARY KEY (" + *key + ") NOT ENFORCED");
+      add_item(definitions_, str_format("PRIMARY KEY ({}) NOT ENFORCED", *key));
     }
-    std::string rows = "(" + plan.flink.select + ")";
+    std::string rows = str_format("({})", plan.flink.select);
     if (writes_changes && plan.flink.is_updating) {
-      rows = "TO_CHANGELOG(input => " + rows + ")";
+      rows = str_format("TO_CHANGELOG(input => {})", rows);
     }
     const std::string definition = create_table(name, definitions_, options_);
     if (std::ranges::count(statements.definitions, definition) == 0) {
       statements.definitions.push_back(definition);
     }
-    const std::string query = "SELECT " + select_list_ + " FROM " + rows + joins_;
-    statements.inserts.push_back("INSERT INTO " + flink_identifier(name) + " " + query);
+    const std::string query = str_format("SELECT {} FROM {}{}", select_list_, rows, joins_);
+    statements.inserts.push_back(str_format("INSERT INTO {} {}", flink_identifier(name), query));
     statements.queries += query;
     return Status::success();
   }
 
  private:
   Result<FlinkValue> evaluate(const std::string& expression) {
-    return engine_.flink_value(columns_, expression, "result" + std::to_string(value_count_));
+    return engine_.flink_value(columns_, expression, str_format("result{}", value_count_));
   }
 
   // The format writes most types as text itself. A cast would hide from Flink that a key is unique.
@@ -554,7 +566,7 @@ class SinkTranslator {
     if (value->is_groupable && value->descriptor.starts_with('"') && !is_escaped) {
       return value;
     }
-    return evaluate("(" + expression + ")::VARCHAR");
+    return evaluate(str_format("({})::VARCHAR", expression));
   }
 
   void select(const std::string& sql, const std::string& join) {
@@ -564,7 +576,7 @@ class SinkTranslator {
   }
 
   void add(FormatColumns& fields, const std::string& field, const FlinkValue& value) {
-    fields.add(field, "c" + std::to_string(value_count_), value);
+    fields.add(field, str_format("c{}", value_count_), value);
     select(value.sql, value.join_clause);
   }
 
@@ -621,19 +633,19 @@ class SinkTranslator {
 
   Status add_metadata() {
     if (const std::string time = option(table_, "timestamp"); !time.empty()) {
-      const auto value = evaluate("epoch_ms((" + time + ")::TIMESTAMP)");
+      const auto value = evaluate(str_format("epoch_ms(({})::TIMESTAMP)", time));
       RETURN_IF_ERROR(value);
       const std::string is_valid =
-          flink_assertion("(" + value->sql + " > 0) IS NOT FALSE",
+          flink_assertion(str_format("({} > 0) IS NOT FALSE", value->sql),
                           "the timestamp of a message must be after the start of 1970");
       add_item(definitions_, "`timestamp` TIMESTAMP_LTZ(3) METADATA");
-      select("CASE WHEN " + is_valid + " THEN TO_TIMESTAMP_LTZ(" + value->sql + ", 3) END",
+      select(str_format("CASE WHEN {} THEN TO_TIMESTAMP_LTZ({}, 3) END", is_valid, value->sql),
              value->join_clause);
     }
     if (const std::string headers = option(table_, "headers"); !headers.empty()) {
       auto value = evaluate(headers);
       if (value.ok() && value->type != "MAP(VARCHAR, BLOB)") {
-        value = evaluate("(" + headers + ")::MAP(VARCHAR, VARCHAR)");
+        value = evaluate(str_format("({})::MAP(VARCHAR, VARCHAR)", headers));
       }
       RETURN_IF_ERROR(value);
       add_item(definitions_, "`headers` MAP<STRING, BYTES> METADATA");
@@ -664,7 +676,7 @@ Status set_kafka_range(const TableContext& context, Properties& options) {
     const auto found = kafka::find_start_offsets(context.engine, table);
     RETURN_IF_ERROR(found);
     for (const auto& [partition, offset] : *found) {
-      offsets += ";partition:" + std::to_string(partition) + ",offset:" + std::to_string(offset);
+      offsets += str_format(";partition:{},offset:{}", partition, offset);
     }
   }
   options.insert({{"scan.startup.mode",
@@ -677,7 +689,7 @@ Status set_kafka_range(const TableContext& context, Properties& options) {
     options["scan.startup.specific-offsets"] = offsets.substr(1);
   } else if (is_unbounded(table)) {
     // Flink fails on a topic that does not exist yet, but waits for one that matches a pattern.
-    options["topic-pattern"] = "\\Q" + options["topic"] + "\\E";
+    options["topic-pattern"] = str_format("\\Q{}\\E", options["topic"]);
     options.erase("topic");
   }
   return Status::success();
@@ -700,12 +712,12 @@ Status check_table(const kernel::ConnectorTable& table) {
   const std::string table_suffix = " of table " + table.name;
   for (const auto& [name, values] : kSupportedValues) {
     if (table.options.contains(name) && !values.contains(option(table, name))) {
-      return unsupported(name + " = '" + option(table, name) + "'" + table_suffix);
+      return unsupported(str_format("{} = '{}'{}", name, option(table, name), table_suffix));
     }
   }
   for (const auto& [name, value] : table.options) {
     if (!kSupportedOptions.contains(name)) {
-      return unsupported("the option " + name + table_suffix);
+      return unsupported(str_format("the option {}{}", name, table_suffix));
     }
   }
   return Status::success();
@@ -730,7 +742,7 @@ Status define_sink(const TableContext& context, const kernel::Plan& plan,
     options->insert(
         {{"sink.delivery-guarantee",
           option(table, "delivery") == "at_least_once" ? "at-least-once" : "exactly-once"},
-         {"sink.transactional-id-prefix", "quorate-" + context.job + "/" + table.name},
+         {"sink.transactional-id-prefix", str_format("quorate-{}/{}", context.job, table.name)},
          // The timeout must be long enough for a transaction to survive a restart of the job. 15
          // minutes is the maximum that brokers allow by default.
          {"properties.transaction.timeout.ms", "900000"}});

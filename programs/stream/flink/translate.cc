@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/crc.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/flink/tables.h"
@@ -40,8 +41,8 @@ std::string view_statement(const kernel::ConnectorTable& view, const kernel::Fli
   if (query.event_time) {
     add_item(columns, flink_identifier(kernel::kFlinkRowtime));
   }
-  return "CREATE TEMPORARY VIEW " + flink_identifier(view.name) + " (" + columns + ") AS " +
-         query.select;
+  return str_format("CREATE TEMPORARY VIEW {} ({}) AS {}", flink_identifier(view.name), columns,
+                    query.select);
 }
 
 // The statements for one job.
@@ -167,7 +168,7 @@ class FlinkTranslation {
         inserts += insert + ";\n";
       }
     }
-    result_.statements.push_back("EXECUTE STATEMENT SET BEGIN\n" + inserts + "END");
+    result_.statements.push_back(str_format("EXECUTE STATEMENT SET BEGIN\n{}END", inserts));
     result_.layout.fingerprint =
         crc32c(sources.queries + queries_.queries + result_.layout.sql_state_name());
     return Status::success();
@@ -177,12 +178,13 @@ class FlinkTranslation {
   // flink/java/Lookup.java and flink/java/PythonProcess.java load them.
   void add_functions() {
     for (const auto& [name, java_class] : kJavaFunctions) {
-      result_.statements.push_back("CREATE TEMPORARY SYSTEM FUNCTION " + flink_identifier(name) +
-                                   " AS " + flink_string("quorate.flink." + java_class));
+      result_.statements.push_back(str_format("CREATE TEMPORARY SYSTEM FUNCTION {} AS {}",
+                                              flink_identifier(name),
+                                              flink_string("quorate.flink." + java_class)));
     }
     for (const auto& [name, value] : parameters_) {
       add_item(result_.settings["pipeline.global-job-parameters"],
-               name + ":" + base64_encode(value));
+               str_format("{}:{}", name, base64_encode(value)));
     }
   }
 
@@ -204,7 +206,7 @@ class FlinkTranslation {
           "a key, or an inner join without the option keep");
     }
     result_.settings["table.exec.state.ttl"] =
-        std::to_string((*ttls.rbegin() + combined_query_.window_delay + 999) / 1'000) + " ms";
+        str_format("{} ms", (*ttls.rbegin() + combined_query_.window_delay + 999) / 1'000);
     return Status::success();
   }
 

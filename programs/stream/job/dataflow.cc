@@ -7,6 +7,7 @@
 #include <tuple>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/kafka/sink.h"
 #include "programs/stream/connectors/kafka/source.h"
@@ -24,7 +25,7 @@ constexpr auto kMemoryCheckInterval = std::chrono::milliseconds(50);
 // thousands, and the report must fit into a Raft log entry.
 constexpr size_t kPartitionsShown = 50;
 
-std::string megabytes(uint64_t bytes) { return std::to_string(bytes / 1'000'000) + " MB"; }
+std::string megabytes(uint64_t bytes) { return str_format("{} MB", bytes / 1'000'000); }
 
 // Shows an interim result of a query that emits rows only when its input ends. The end of input is
 // signalled to a copy of the query's operators, so that the query itself can continue.
@@ -191,9 +192,10 @@ Status Dataflow::check_source_starts(bool has_finished) const {
     if (dispatcher.has_source()) {
       RETURN_IF_ERROR(with_table_name(name, dispatcher.source().check_start()));
       if (has_finished && dispatcher.source().has_grown()) {
-        std::cerr << "quorate stream: " + name +
-                         " has grown, but the job has finished and reads no more. "
-                         "To read all of it, start the job without its state\n";
+        std::cerr << str_format(
+            "quorate stream: {} has grown, but the job has finished and reads no more. To read all "
+            "of it, start the job without its state\n",
+            name);
       }
     }
   }
@@ -323,10 +325,10 @@ Status Dataflow::explain_out_of_memory(const Status& status) const {
     return status;
   }
   return query->with_location(status.with_message(
-      kernel::out_of_memory_error().message() + " of " + megabytes(plan_.engine().memory_limit()) +
-      ". The step '" + truncated(node->text.substr(0, node->text.find('\n'))) +
-      "' has the largest state, " + megabytes(largest_bytes) + ". " +
-      std::string(memory_advice(*node)) + ", or raise the limit"));
+      str_format("{} of {}. The step '{}' has the largest state, {}. {}, or raise the limit",
+                 kernel::out_of_memory_error().message(), megabytes(plan_.engine().memory_limit()),
+                 truncated(node->text.substr(0, node->text.find('\n'))), megabytes(largest_bytes),
+                 memory_advice(*node))));
 }
 
 void Dataflow::measure_latency() {
@@ -368,7 +370,7 @@ std::vector<PartitionLoad> Dataflow::slowest_partitions() const {
   std::vector<PartitionLoad> loads;
   for (const auto& [table, dispatcher] : dispatchers_) {
     for (const PartitionWatermark& partition : dispatcher.partitions()) {
-      loads.push_back({partition.name.empty() ? table : table + "/" + partition.name,
+      loads.push_back({partition.name.empty() ? table : str_format("{}/{}", table, partition.name),
                        std::max<int64_t>(partition.time, 0), partition.lag});
     }
   }
@@ -432,27 +434,26 @@ std::vector<std::string> Dataflow::final_warnings() const {
   std::vector<std::string> warnings;
   const auto [late, null_time, skipped] = dropped_rows();
   if (late > 0) {
-    warnings.push_back(std::to_string(late) + " rows came after their window was closed");
+    warnings.push_back(str_format("{} rows came after their window was closed", late));
   }
   if (null_time > 0) {
-    warnings.push_back(std::to_string(null_time) +
-                       " rows are in no window, because their event time is NULL or infinite");
+    warnings.push_back(str_format(
+        "{} rows are in no window, because their event time is NULL or infinite", null_time));
   }
   for (const auto& [function, calls] : plan_.functions().failures()) {
-    warnings.push_back(std::to_string(calls) + " calls of " + function +
-                       " failed and returned NULL");
+    warnings.push_back(str_format("{} calls of {} failed and returned NULL", calls, function));
   }
   for (const auto& [name, dispatcher] : dispatchers_) {
     if (const auto lines = dispatcher.skipped_lines(); lines > 0) {
-      warnings.push_back(std::to_string(lines) + (lines == 1 ? " line of " : " lines of ") + name +
-                         " could not be read");
+      warnings.push_back(str_format("{}{}{} could not be read", lines,
+                                    lines == 1 ? " line of " : " lines of ", name));
     }
     // Warn about columns that appeared in no input line: their names are probably misspelled. A
     // resumed job skips the warning, because the columns may have appeared before the restart.
     if (!options_.is_resumed && dispatcher.has_source() && dispatcher.rows() > 0) {
       for (const std::string& column : dispatcher.source().missing_columns()) {
-        warnings.push_back("the column " + column + " of " + name +
-                           " is always NULL, because no line has such a field");
+        warnings.push_back(str_format(
+            "the column {} of {} is always NULL, because no line has such a field", column, name));
       }
     }
   }

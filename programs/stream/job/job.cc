@@ -5,6 +5,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/stream/checkpoint/checkpoint_image.h"
 #include "programs/stream/job/parallel_readers.h"
 #include "programs/stream/job/restore.h"
@@ -260,7 +261,7 @@ Status Job::export_state(const StoredCheckpoint& checkpoint, const std::string& 
     for (size_t node = 0; node < query.plan->nodes.size(); ++node) {
       for (size_t input = 0; input < query.plan->nodes[node].inputs.size(); ++input) {
         const std::string path =
-            directory + "/" + query.statement->target + "-" + std::to_string(++number) + ".parquet";
+            str_format("{}/{}-{}.parquet", directory, query.statement->target, ++number);
         RETURN_IF_ERROR(
             plan_.engine().write_files({.path = path}, [&](const kernel::BatchVisitor& visit) {
               return query.graph->export_rows(node, input, visit);

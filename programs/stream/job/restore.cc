@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "programs/stream/checkpoint/checkpoint_image.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/plan/plan_windows.h"
@@ -103,9 +104,9 @@ Status start_new_sources(const StateTransfer& transfer, Dataflow& dataflow) {
     }
     if (watermark == kernel::kEndOfTime) {
       return Status(Code::kPreconditionFailed,
-                    "all rows of the new source " + name +
-                        " would be late, because the input of a step that reads them has ended. "
-                        "Start the job over");
+                    str_format("all rows of the new source {} would be late, because the input of "
+                               "a step that reads them has ended. Start the job over",
+                               name));
     }
     RETURN_IF_ERROR(dispatcher.advance_watermark(watermark));
   }

@@ -20,6 +20,7 @@
 #include <algorithm>
 #include <cctype>
 
+#include "base/format.h"
 #include "programs/stream/kernel/duckdb.h"
 #include "programs/stream/kernel/flink/expression.h"
 #include "programs/stream/kernel/flink/plan.h"
@@ -145,8 +146,8 @@ duckdb::LogicalType bind_last_column(duckdb::ClientContext& context,
                                      const duckdb::ColumnList& columns, ConnectorTable& table) {
   std::string row;
   const auto add = [&row](const std::string& name, const std::string& type) {
-    row += (row.empty() ? "NULL::" : ", NULL::") + type + " AS " +
-           duckdb::SQLIdentifier::ToString(name);
+    row += str_format("{}{} AS {}", row.empty() ? "NULL::" : ", NULL::", type,
+                      duckdb::SQLIdentifier::ToString(name));
   };
   for (const auto& column : columns.Physical()) {
     add(column.Name().GetIdentifierName(), column.Type().ToString());
@@ -155,7 +156,7 @@ duckdb::LogicalType bind_last_column(duckdb::ClientContext& context,
     add(column.name, column.type);
   }
   duckdb::Parser parser(context);
-  parser.ParseQuery("FROM " + with_computed_columns(table, "(SELECT " + row + ")"));
+  parser.ParseQuery("FROM " + with_computed_columns(table, str_format("(SELECT {})", row)));
   duckdb::LogicalType type;
   std::vector<std::string> nondeterministic;
   context.RunFunctionInTransaction([&] {
@@ -201,7 +202,7 @@ duckdb::LogicalType extract_computed(duckdb::ClientContext& context,
   record_inputs(expression, columns, table);
   const std::string text = expression.ToString();
   table.computed_columns.push_back(
-      {name, type.empty() ? text : "CAST(" + text + " AS " + type + ")"});
+      {name, type.empty() ? text : str_format("CAST({} AS {})", text, type)});
   return bind_last_column(context, columns, table);
 }
 
@@ -290,8 +291,8 @@ std::optional<Time> start_time_of(const ConnectorTable& table) {
 
 std::string with_computed_columns(const ConnectorTable& table, std::string from) {
   for (const ComputedColumn& column : table.computed_columns) {
-    from = "(SELECT *, " + column.expression + " AS " +
-           duckdb::SQLIdentifier::ToString(column.name) + " FROM " + from + ")";
+    from = str_format("(SELECT *, {} AS {} FROM {})", column.expression,
+                      duckdb::SQLIdentifier::ToString(column.name), from);
   }
   return from;
 }
@@ -498,10 +499,11 @@ std::string exact_cast(const std::string& value, const duckdb::LogicalType& type
                        const ColumnSpec& column) {
   const std::string cast = value + "::" + column.type;
   const std::string comparison_cast = type.id() == duckdb::LogicalTypeId::VARCHAR ? "::DOUBLE" : "";
-  const std::string advice = " does not fit the column " + column.name + ", which is a " +
-                             column.type + ". To round it, write round() or a cast";
-  return "CASE WHEN " + cast + " <> " + value + comparison_cast + " THEN error('the value ' || " +
-         value + " || " + duckdb::Value(advice).ToSQLString() + ") ELSE " + cast + " END";
+  const std::string advice =
+      str_format(" does not fit the column {}, which is a {}. To round it, write round() or a cast",
+                 column.name, column.type);
+  return str_format("CASE WHEN {} <> {}{} THEN error('the value ' || {} || {}) ELSE {} END", cast,
+                    value, comparison_cast, value, duckdb::Value(advice).ToSQLString(), cast);
 }
 
 // An optimizer hook that inspects the plan of each statement that DuckDB is about to
@@ -631,7 +633,7 @@ Result<std::unique_ptr<Engine>> Engine::open() {
 
 duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
     duckdb::unique_ptr<duckdb::SQLStatement> query, Plan* result) {
-  run(connection, "SET disabled_optimizers = '" + disabled_optimizers + "'");
+  run(connection, str_format("SET disabled_optimizers = '{}'", disabled_optimizers));
   duckdb::unique_ptr<duckdb::LogicalOperator> plan;
   const auto enable_optimizers = [&] { run(connection, "SET disabled_optimizers = ''"); };
   try {
@@ -690,8 +692,8 @@ void Engine::Body::add_companion_table(const std::string& name, const std::strin
   // If CREATE OR REPLACE has replaced the stream, this table already exists and is replaced too.
   const auto found = tables.find(name);
   const bool should_replace = found != tables.end() && found->second.is_companion;
-  run(connection, std::string(should_replace ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
-                      duckdb::SQLIdentifier::ToString(name) + definition);
+  run(connection, str_format("{} TABLE {}{}", should_replace ? "CREATE OR REPLACE" : "CREATE",
+                             duckdb::SQLIdentifier::ToString(name), definition));
   ConnectorTable companion;
   companion.name = name;
   companion.is_companion = true;
@@ -753,8 +755,9 @@ FlinkQuery Engine::Body::plan_for_flink(duckdb::unique_ptr<duckdb::SQLStatement>
 }
 
 std::optional<Time> Engine::Body::watermark_delay(const ConnectorTable& table) {
-  auto parsed = connection.ExtractStatements("SELECT " + table.options.at("watermark") + " FROM " +
-                                             duckdb::SQLIdentifier::ToString(table.name));
+  auto parsed =
+      connection.ExtractStatements(str_format("SELECT {} FROM {}", table.options.at("watermark"),
+                                              duckdb::SQLIdentifier::ToString(table.name)));
   const auto plan = this->plan(std::move(parsed[0]), nullptr);
   const bool is_plain_projection =
       plan->expressions.size() == 1 && stream_of(*plan->children[0], tables);
@@ -815,7 +818,7 @@ void Engine::Body::forbid_rounding(duckdb::InsertQueryNode& insert, const Connec
   }
   const auto wrap = [&](const std::string& list) {
     auto outer = duckdb::unique_ptr_cast<duckdb::SQLStatement, duckdb::SelectStatement>(
-        std::move(connection.ExtractStatements("SELECT " + list + " FROM (SELECT 1)")[0]));
+        std::move(connection.ExtractStatements(str_format("SELECT {} FROM (SELECT 1)", list))[0]));
     outer->node->Cast<duckdb::SelectNode>().from_table->Cast<duckdb::SubqueryRef>().subquery =
         duckdb::unique_ptr_cast<duckdb::SQLStatement, duckdb::SelectStatement>(
             insert.select_statement->Copy());
@@ -843,9 +846,10 @@ void Engine::Body::forbid_rounding(duckdb::InsertQueryNode& insert, const Connec
     if (!list.empty()) {
       list += ", ";
     }
-    list += (needs_exact_cast ? exact_cast(value, column.Type(), target.columns[target_index])
-                              : value) +
-            " AS " + duckdb::SQLIdentifier::ToString(column.Name().GetIdentifierName());
+    list += str_format(
+        "{} AS {}",
+        needs_exact_cast ? exact_cast(value, column.Type(), target.columns[target_index]) : value,
+        duckdb::SQLIdentifier::ToString(column.Name().GetIdentifierName()));
     has_exact_casts = has_exact_casts || needs_exact_cast;
   }
   if (has_exact_casts) {
@@ -1196,7 +1200,7 @@ Status Engine::set_external_functions(ExternalFunctions& functions) {
 
 Status Engine::set_memory_limit(uint64_t bytes) {
   return catch_as_status(
-      [&] { run(body_->connection, "SET memory_limit = '" + std::to_string(bytes) + " bytes'"); });
+      [&] { run(body_->connection, str_format("SET memory_limit = '{} bytes'", bytes)); });
 }
 
 Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_view script) {
@@ -1282,7 +1286,7 @@ std::vector<PlanNode> Engine::Body::plan_connector(const std::vector<ColumnSpec>
   }
   // If the script has a table of the same name, this temporary table shadows the script's table
   // until drop_table() runs.
-  run(connection, "CREATE TEMP TABLE " + table.name + "(" + list + ")");
+  run(connection, str_format("CREATE TEMP TABLE {}({})", table.name, list));
   const auto drop_table = [&] { run(connection, "DROP TABLE temp." + table.name); };
   std::vector<PlanNode> nodes;
   try {
@@ -1355,7 +1359,7 @@ Result<RowConversion> Engine::make_conversion(std::vector<ColumnSpec> from,
   for (size_t i = 0; i < from.size(); ++i) {
     from[i].name = "c" + std::to_string(i);
   }
-  auto chain = compile(from, "SELECT " + list + "FROM edge");
+  auto chain = compile(from, str_format("SELECT {}FROM edge", list));
   RETURN_IF_ERROR(chain);
   return RowConversion{codec_of(std::move(saved_types), true), std::move(*chain)};
 }

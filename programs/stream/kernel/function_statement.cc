@@ -5,6 +5,7 @@
 #include <cctype>
 #include <span>
 
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::stream::kernel {
@@ -274,7 +275,7 @@ void mark_temporal_joins(std::string& script) {
                               "write JOIN table FOR SYSTEM_TIME AS OF column ON ..., where the "
                               "column is the event time of the left table");
     }
-    std::string text = alias + " AT(TIMESTAMP=>" + column + ")";
+    std::string text = str_format("{} AT(TIMESTAMP=>{})", alias, column);
     text.resize(static_cast<size_t>(tokens[end].data() - tokens[i].data()), ' ');
     script.replace(begin, text.size(), text);
   }

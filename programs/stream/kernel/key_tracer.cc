@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "programs/stream/kernel/function_statement.h"
 #include "programs/stream/kernel/planner.h"
@@ -40,7 +41,8 @@ void append_derivation(const std::string& text, std::string& list) {
 
 void depend_on(const Derivations& input, ColumnOrigin& origin) {
   for (const auto& [source, text] : input) {
-    origin.value[source] = bounded_derivation(derivation_from(origin, source) + " for " + text);
+    origin.value[source] =
+        bounded_derivation(str_format("{} for {}", derivation_from(origin, source), text));
   }
 }
 

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "programs/stream/kernel/function_statement.h"
 #include "programs/stream/kernel/rewrite.h"
 
@@ -98,8 +99,7 @@ std::string describe_window(const WindowSpec& window) {
   if (!window.is_timed()) {
     return window.is_per_watermark ? " for each session" : "";
   }
-  return " in windows of " + std::to_string(window.size) + " µs, every " +
-         std::to_string(window.slide);
+  return str_format(" in windows of {} µs, every {}", window.size, window.slide);
 }
 
 // Returns the columns of the PRIMARY KEY that the query does not use.
@@ -491,8 +491,7 @@ Planner::NodeOutput Planner::drop_null_times(NodeOutput input, const duckdb::Col
   node.inputs = {input.node};
   node.time_columns = {input.find_or_add_column(time, duckdb::LogicalType::TIMESTAMP)};
   node.is_updating = input.is_updating();
-  const std::string signature =
-      "timed " + std::to_string(input.node) + " " + std::to_string(node.time_columns[0]);
+  const std::string signature = str_format("timed {} {}", input.node, node.time_columns[0]);
   input.node = add_node(std::move(node), signature);
   return input;
 }
@@ -647,7 +646,7 @@ void Planner::expand_panes(NodeOutput& output) {
   node.inputs = {output.node};
   node.windows = {window};
   output.node =
-      add_node(std::move(node), "expand " + std::to_string(output.node) + signature_of(window));
+      add_node(std::move(node), str_format("expand {}{}", output.node, signature_of(window)));
 }
 
 void Planner::expand_panes_if_needed(const Expressions& computed,
@@ -670,8 +669,8 @@ void Planner::expand_panes_if_needed(const Expressions& computed,
 
 size_t Planner::add_map(size_t input, Expressions conditions, Expressions columns,
                         std::string text) {
-  std::string signature = "map " + std::to_string(input) + " if " + format_expressions(conditions) +
-                          " then " + format_expressions(columns);
+  std::string signature = str_format("map {} if {} then {}", input, format_expressions(conditions),
+                                     format_expressions(columns));
   // Nodes with equal signatures are shared. Add the types, because constants of different types can
   // have the same text.
   for (const auto& column : columns) {
@@ -801,7 +800,7 @@ std::optional<Planner::NodeOutput> Planner::plan_aggregate(duckdb::LogicalAggreg
   }
   const size_t source_node = add_map(input.node, {}, std::move(projections), "keys and arguments");
   const std::string signature =
-      "aggregate " + std::to_string(source_node) + " " + node.text + signature_of(node.windows[0]);
+      str_format("aggregate {} {}{}", source_node, node.text, signature_of(node.windows[0]));
   node.inputs = {source_node};
   // Without a window, unbounded input never completes a group, so the node emits running totals.
   if (!node.windows[0].is_timed() && !node.windows[0].is_per_watermark && is_unbounded(aggregate)) {

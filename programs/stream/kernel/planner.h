@@ -25,6 +25,7 @@
 #include <string>
 #include <vector>
 
+#include "base/format.h"
 #include "programs/stream/kernel/engine.h"
 #include "programs/stream/kernel/key_tracer.h"
 #include "programs/stream/kernel/program_body.h"
@@ -70,8 +71,8 @@ void refuse_row_ids(const duckdb::LogicalOperator& op,
 // Returns a text that identifies the window. It becomes part of a node's signature, the string by
 // which the planner recognizes equal nodes and creates them only once.
 [[nodiscard]] inline std::string signature_of(const WindowSpec& window) {
-  return " by " + std::to_string(window.size) + " " + std::to_string(window.slide) + " " +
-         std::to_string(window.offset) + (window.is_per_watermark ? " whole" : "");
+  return str_format(" by {} {} {}{}", window.size, window.slide, window.offset,
+                    window.is_per_watermark ? " whole" : "");
 }
 
 // Returns the identifier ("binding") of a column that the planner adds to DuckDB's plan. Its table

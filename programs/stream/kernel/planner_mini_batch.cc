@@ -12,6 +12,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/stream/kernel/function_statement.h"
 #include "programs/stream/kernel/planner.h"
 #include "programs/stream/kernel/rewrite.h"
@@ -105,18 +106,19 @@ std::string versions_sql(const ConnectorTable& table, size_t column_count,
       std::ranges::count(table.computed_columns, table.event_time, &ComputedColumn::name) == 0;
   const std::string error =
       duckdb::Value(
-          "a change of " + table.name + " has no timestamp of its own in the column " +
-          table.event_time +
-          ", which a temporal join needs. For a topic, declare that column AS (_timestamp)")
+          str_format("a change of {} has no timestamp of its own in the column {}, which a "
+                     "temporal join needs. For a topic, declare that column AS (_timestamp)",
+                     table.name, table.event_time))
           .ToSQLString();
-  return "SELECT " + columns + "since, " + is_deletion + extra_columns + " FROM (SELECT *, max(" +
-         time + ") OVER w AS since, lag(" + time + ") OVER w AS earlier, " + is_deletion +
-         " AND lag(" + is_deletion + ", 1, true) OVER w AS is_void FROM " + from +
-         " WINDOW w AS (" + partition_by + " ORDER BY " + name(column_count) +
-         ")) WHERE CASE WHEN is_void THEN false WHEN " + time + " IS NULL" +
-         (time_is_from_payload ? " OR " + is_deletion + " AND " + time + " <= earlier" : "") +
-         " THEN error(" + error + ") ELSE true END QUALIFY row_number() OVER (" + partition_by +
-         ", since ORDER BY " + name(column_count) + " DESC) = 1 ORDER BY " + name(column_count);
+  return str_format(
+      "SELECT {}since, {}{} FROM (SELECT *, max({}) OVER w AS since, lag({}) OVER w AS earlier, {} "
+      "AND lag({}, 1, true) OVER w AS is_void FROM {} WINDOW w AS ({} ORDER BY {})) WHERE CASE "
+      "WHEN is_void THEN false WHEN {} IS NULL{} THEN error({}) ELSE true END QUALIFY row_number() "
+      "OVER ({}, since ORDER BY {} DESC) = 1 ORDER BY {}",
+      columns, is_deletion, extra_columns, time, time, is_deletion, is_deletion, from, partition_by,
+      name(column_count), time,
+      time_is_from_payload ? str_format(" OR {} AND {} <= earlier", is_deletion, time) : "", error,
+      partition_by, name(column_count), name(column_count));
 }
 
 // Returns SQL that computes the start and end of each row version's validity period. Its input has
@@ -125,14 +127,14 @@ std::string periods_sql(const ConnectorTable& table, size_t column_count,
                         const std::set<size_t>& keys) {
   const std::string is_deletion = "c" + std::to_string(column_count - 1);
   const std::string row_number_column = "c" + std::to_string(column_count);
-  const std::string numbered = "(SELECT * RENAME (" + row_number_column +
-                               " AS key_hash), row_number() OVER () AS " + row_number_column +
-                               " FROM (SELECT * FROM edge))";
-  return "SELECT * EXCLUDE (" + is_deletion +
-         ", key_hash), lead(since, 1, TIMESTAMP 'infinity') OVER (" + partition_by_sql(keys) +
-         " ORDER BY since), key_hash FROM (" +
-         versions_sql(table, column_count, keys, numbered, ", key_hash") + ") QUALIFY NOT " +
-         is_deletion;
+  const std::string numbered = str_format(
+      "(SELECT * RENAME ({} AS key_hash), row_number() OVER () AS {} FROM (SELECT * FROM edge))",
+      row_number_column, row_number_column);
+  return str_format(
+      "SELECT * EXCLUDE ({}, key_hash), lead(since, 1, TIMESTAMP 'infinity') OVER ({} ORDER BY "
+      "since), key_hash FROM ({}) QUALIFY NOT {}",
+      is_deletion, partition_by_sql(keys),
+      versions_sql(table, column_count, keys, numbered, ", key_hash"), is_deletion);
 }
 
 }  // namespace
@@ -308,7 +310,8 @@ void Planner::plan_versioned_inputs(duckdb::LogicalComparisonJoin& join) {
 // condition, the left row has no match.
 PlanNode Planner::make_temporal_join_node(duckdb::LogicalComparisonJoin& join,
                                           const ConnectorTable& table) {
-  const std::string text = describe_join(join) + " with the versions of " + table.name;
+  const std::string text =
+      str_format("{} with the versions of {}", describe_join(join), table.name);
   const bool is_supported =
       !is_volatile(join) && (join.join_type == JoinType::INNER || join.join_type == JoinType::LEFT);
   const NodeOutput& changes = outputs_.at(join.children[1].get());
@@ -497,9 +500,9 @@ PlanNode Planner::make_interval_join_node(duckdb::LogicalComparisonJoin& join,
   const std::string text = describe_join(copy);
   PlanNode node = make_join_node(std::move(draft), std::move(columns), text);
   node.is_interval_join = node.drops_late_rows = true;
-  node.step.definition = describe_join_keys(join) + " within " + std::to_string(interval.lower) +
-                         " to " + std::to_string(interval.upper) + " µs, " +
-                         duckdb::JoinTypeToString(type) + (is_swapped ? " swapped" : "");
+  node.step.definition =
+      str_format("{} within {} to {} µs, {}{}", describe_join_keys(join), interval.lower,
+                 interval.upper, duckdb::JoinTypeToString(type), is_swapped ? " swapped" : "");
   node.buffers_left = type != JoinType::INNER;
   node.watermark_delay =
       std::max<Time>({interval.upper, node.buffers_left ? 0 : -interval.lower, 0});
@@ -659,9 +662,10 @@ void Planner::set_newest_rows_query(const duckdb::LogicalComparisonJoin& join,
   // original order.
   node.newest_rows_query = make_query_(
       types,
-      "SELECT " + names + " FROM (SELECT * FROM edge) QUALIFY row_number() OVER (" + partition_by +
-          " ORDER BY c" + std::to_string(node.windows[1].column) + " DESC NULLS LAST) = 1" +
-          (node.versions_query ? " AND NOT c" + std::to_string(right.types.size() - 1) : ""));
+      str_format("SELECT {} FROM (SELECT * FROM edge) QUALIFY row_number() OVER ({} ORDER BY c{} "
+                 "DESC NULLS LAST) = 1{}",
+                 names, partition_by, node.windows[1].column,
+                 node.versions_query ? str_format(" AND NOT c{}", right.types.size() - 1) : ""));
   node.map = std::make_shared<FilterProject>(
       std::make_unique<FilterProject::Body>(context_, Expressions(), std::move(columns)));
 }
@@ -686,13 +690,14 @@ size_t Planner::add_session(const SessionWindowCall& session, NodeOutput& input)
   const std::string time_column = "c" + std::to_string(types.size() - 2);
   const std::string key = "c" + std::to_string(types.size() - 1);
   const std::string gap = "to_microseconds(" + std::to_string(session.gap) + ")";
-  const std::string over_clause_prefix = " OVER (PARTITION BY " + key + " ORDER BY " + time_column;
+  const std::string over_clause_prefix =
+      str_format(" OVER (PARTITION BY {} ORDER BY {}", key, time_column);
 
   PlanNode node;
   node.kind = PlanNode::Kind::kSession;
   node.text =
       "sessions with gaps of up to " + duckdb::Value::INTERVAL(0, 0, session.gap).ToString();
-  node.step.definition = node.text + " by " + describer_.key_text_of(session.key);
+  node.step.definition = str_format("{} by {}", node.text, describer_.key_text_of(session.key));
   node.step.inputs = {describer_.columns_of(input.columns, input.types)};
   node.step.inputs[0].push_back({"session time", types.end()[-2].ToString()});
   node.step.inputs[0].push_back({"session key", types.back().ToString()});
@@ -700,16 +705,15 @@ size_t Planner::add_session(const SessionWindowCall& session, NodeOutput& input)
   // The query marks the first row of each session with 1. The running sum of these marks is a row's
   // session number. A session lasts from its earliest row to its latest row plus the gap.
   node.query = make_query_(
-      types, "SELECT * EXCLUDE (fresh, number), min(" + time_column + ") OVER one, max(" +
-                 time_column + ") OVER one + " + gap + " FROM (SELECT *, sum(fresh)" +
-                 over_clause_prefix +
-                 " RANGE UNBOUNDED PRECEDING) AS number FROM (SELECT *, CASE WHEN " + time_column +
-                 " - lag(" + time_column + ")" + over_clause_prefix + ") <= " + gap +
-                 " THEN 0 ELSE 1 END AS fresh FROM edge)) WINDOW one AS (PARTITION BY " + key +
-                 ", number)");
+      types, str_format("SELECT * EXCLUDE (fresh, number), min({}) OVER one, max({}) OVER one + {} "
+                        "FROM (SELECT *, sum(fresh){} RANGE UNBOUNDED PRECEDING) AS number FROM "
+                        "(SELECT *, CASE WHEN {} - lag({}){}) <= {} THEN 0 ELSE 1 END AS fresh "
+                        "FROM edge)) WINDOW one AS (PARTITION BY {}, number)",
+                        time_column, time_column, gap, over_clause_prefix, time_column, time_column,
+                        over_clause_prefix, gap, key));
   const size_t session_start_column = types.size();
   node.inputs = {add_map(input.node, {}, std::move(columns), "time and key")};
-  const std::string signature = "session " + std::to_string(node.inputs[0]) + node.text;
+  const std::string signature = str_format("session {}{}", node.inputs[0], node.text);
   input.node = add_node(std::move(node), signature);
   return session_start_column;
 }
@@ -932,7 +936,8 @@ std::string describe_node(const duckdb::LogicalOperator& op, const duckdb::Logic
     text = describe_orders(op.Cast<duckdb::LogicalOrder>().orders);
   } else if (op.type == ClauseType::LOGICAL_LIMIT) {
     const auto& limit = op.Cast<duckdb::LogicalLimit>();
-    text += " " + describe_limit(limit.limit_val) + " offset " + describe_limit(limit.offset_val);
+    text += str_format(" {} offset {}", describe_limit(limit.limit_val),
+                       describe_limit(limit.offset_val));
   } else {
     std::string_view separator = " ";
     duckdb::LogicalOperatorVisitor::EnumerateExpressions(
@@ -1001,9 +1006,9 @@ Planner::NodeOutput Planner::plan_updating(duckdb::LogicalOperator& op) {
       throw NotStreamableError{
           "ORDER BY needs all rows. Leave it out, add a LIMIT, or order by the event time"};
     default:
-      throw NotStreamableError{
-          "the clause " + op.GetName() +
-          " needs all rows. Write it with joins, GROUP BY and window functions"};
+      throw NotStreamableError{str_format(
+          "the clause {} needs all rows. Write it with joins, GROUP BY and window functions",
+          op.GetName())};
   }
 }
 
@@ -1106,7 +1111,7 @@ Planner::NodeOutput Planner::plan_upsert(const ConnectorTable& table, NodeOutput
   PlanNode node;
   node.kind = PlanNode::Kind::kUpsert;
   node.text = "newest row of each key";
-  node.step.definition = node.text + " of " + table.name;
+  node.step.definition = str_format("{} of {}", node.text, table.name);
   node.step.inputs = {describer_.columns_of(rows.columns, rows.types)};
   Expressions columns = columns_of(rows);
   Expressions keys;
@@ -1119,7 +1124,7 @@ Planner::NodeOutput Planner::plan_upsert(const ConnectorTable& table, NodeOutput
   node.result_codec = codec_of({rows.types.begin(), rows.types.end() - 1});
   node.ttls = {table.state_ttl};
   node.is_updating = true;
-  const std::string signature = "upsert " + std::to_string(node.inputs[0]);
+  const std::string signature = str_format("upsert {}", node.inputs[0]);
   rows.node = add_node(std::move(node), signature);
   return rows;
 }
@@ -1153,7 +1158,7 @@ Planner::NodeOutput Planner::plan_recompute_by_key(duckdb::LogicalOperator& op,
   node.step.is_auxiliary =
       op.type == ClauseType::LOGICAL_PROJECTION || op.type == ClauseType::LOGICAL_FILTER;
   if (rank_max) {
-    node.step.definition = node.text + " up to " + std::to_string(*rank_max);
+    node.step.definition = str_format("{} up to {}", node.text, *rank_max);
   }
   if (!is_append_only && op.type == ClauseType::LOGICAL_AGGREGATE_AND_GROUP_BY) {
     node.sum_columns = adjustable_sums(op.Cast<duckdb::LogicalAggregate>());
@@ -1290,7 +1295,7 @@ std::optional<Planner::NodeOutput> Planner::plan_over(duckdb::LogicalOperator& o
   const TimeColumn time = *time_columns_.find(*column);
   node.windows = {{.column = input.find_or_add_column(*column, duckdb::LogicalType::TIMESTAMP)}};
   node.drops_late_rows = time.kind == TimeColumn::Kind::kEventTime;
-  node.step.definition = node.text + " keeps " + std::to_string(node.retention.oldest_rows);
+  node.step.definition = str_format("{} keeps {}", node.text, node.retention.oldest_rows);
   node.watermark_delay = time.kind == TimeColumn::Kind::kWindowBegin ? time.size : 0;
   // A window function such as lag() also needs rows that were already emitted. This extra column
   // holds a row number, which is negative for those rows, so that the filter below can drop them.

@@ -4,6 +4,7 @@
 #include <duckdb/common/type_visitor.hpp>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "programs/stream/kernel/guarded.h"
 
 namespace quorate::stream::kernel {
@@ -67,7 +68,8 @@ Status copy_rows(duckdb::DuckDB& database, const RowFileSpec& spec, const BatchP
           columns += (i == 0 ? "" : ", ") + duckdb::SQLIdentifier::ToString(name) + " " +
                      (spec.select == "*" ? with_decimals(types[i]) : types[i]).ToString();
         }
-        connection.Query("SET TimeZone = 'UTC'; CREATE TEMP TABLE written(" + columns + ")")
+        connection
+            .Query(str_format("SET TimeZone = 'UTC'; CREATE TEMP TABLE written({})", columns))
             ->ThrowIfError();
         appender = std::make_unique<duckdb::Appender>(connection, duckdb::Identifier("written"));
       }
@@ -78,8 +80,8 @@ Status copy_rows(duckdb::DuckDB& database, const RowFileSpec& spec, const BatchP
     if (appender) {
       appender->Close();
       connection
-          .Query("COPY (SELECT " + spec.select + " FROM written) TO " +
-                 duckdb::Value(spec.path).ToSQLString() + " (" + spec.options + ")")
+          .Query(str_format("COPY (SELECT {} FROM written) TO {} ({})", spec.select,
+                            duckdb::Value(spec.path).ToSQLString(), spec.options))
           ->ThrowIfError();
     }
   });

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <cctype>
 
+#include "base/format.h"
 #include "base/hash.h"
 
 namespace quorate::stream::kernel {
@@ -36,9 +37,9 @@ std::string hash_of_rows(const duckdb::LogicalGet& scan, const duckdb::TableCata
       columns += ", " + quoted(scan.GetColumnName(index));
     }
   }
-  return "(SELECT sum(md5_number_lower(row(" + columns + ")::VARCHAR)) FROM " +
-         quoted(table.ParentCatalog().GetName()) + "." + quoted(table.ParentSchema().name) + "." +
-         quoted(table.name) + ")";
+  return str_format("(SELECT sum(md5_number_lower(row({})::VARCHAR)) FROM {}.{}.{})", columns,
+                    quoted(table.ParentCatalog().GetName()), quoted(table.ParentSchema().name),
+                    quoted(table.name));
 }
 
 // Returns what decides the rows of a clause besides its expressions.
@@ -220,7 +221,7 @@ std::string StepDescriber::fixed_rows_query(
       }
     }
   }
-  return "SELECT hash(" + std::to_string(hash64(text)) + subqueries + ")";
+  return str_format("SELECT hash({}{})", hash64(text), subqueries);
 }
 
 bool is_convertible(const duckdb::LogicalType& from, const duckdb::LogicalType& to) {

@@ -6,6 +6,8 @@
 #include <duckdb/parser/expression/subquery_expression.hpp>
 #include <duckdb/parser/tableref/table_function_ref.hpp>
 
+#include "base/format.h"
+
 namespace quorate::stream::kernel {
 namespace {
 
@@ -195,17 +197,19 @@ bool is_window_begin(const duckdb::Expression& expression) {
 // columns of its source, which would otherwise hide the new columns of the same names.
 void create_macro(duckdb::Connection& connection, const WindowMacro& macro,
                   const std::string& name) {
-  std::string query =
+  std::string query = str_format(
       "SELECT COLUMNS(lambda stream_column: lower(stream_column) NOT IN ('window_start', "
-      "'window_end')), " +
-      std::string(macro.columns) + " FROM query_table(source)";
+      "'window_end')), {} FROM query_table(source)",
+      macro.columns);
   if (!macro.has_end) {
-    query = "SELECT *, stream_window_end(window_start, size) AS window_end FROM (" + query +
-            " WHERE stream_is_time(event_time))";
+    query = str_format(
+        "SELECT *, stream_window_end(window_start, size) AS window_end FROM ({} WHERE "
+        "stream_is_time(event_time))",
+        query);
   }
   connection
-      .Query("CREATE MACRO " + name + "(source, event_time, " + macro.parameters + ") AS TABLE " +
-             query)
+      .Query(str_format("CREATE MACRO {}(source, event_time, {}) AS TABLE {}", name,
+                        macro.parameters, query))
       ->ThrowIfError();
 }
 

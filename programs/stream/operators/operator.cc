@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "base/format.h"
+
 namespace quorate::stream {
 namespace {
 
@@ -132,8 +134,9 @@ Status Operator::emit(Batch& batch) {
 
 Status duplicate_key_error(std::string_view key) {
   return Status(Code::kInvalidArgument,
-                "two rows of the result have the key '" + truncated(std::string(key)) +
-                    "'. Give the table a PRIMARY KEY that is unique for each row");
+                str_format("two rows of the result have the key '{}'. Give the table a PRIMARY KEY "
+                           "that is unique for each row",
+                           truncated(std::string(key))));
 }
 
 size_t bytes_of(const std::vector<kernel::RowBuffer>& inputs) {

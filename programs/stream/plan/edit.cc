@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <functional>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/operators/operator.h"
 #include "service/stream/job_verbs.h"
@@ -64,7 +65,7 @@ StateDescription without_traits(StateDescription description) {
 }
 
 std::string before_and_now(const std::string& before, const std::string& now) {
-  return "\n    before: " + truncated(before) + "\n    now:    " + truncated(now);
+  return str_format("\n    before: {}\n    now:    {}", truncated(before), truncated(now));
 }
 
 // Returns why the state no longer means the same although the step has the same definition, or "".
@@ -153,8 +154,8 @@ class TransferPlanner {
     std::string heading = "this script cannot continue from the checkpoint:";
     for (size_t i = 0; i < origins_.size(); ++i) {
       if (origins_[i] != nullptr && !is_same_engine && !origins_[i]->is_portable) {
-        heading = "the checkpoint was written with DuckDB " + std::string(engine_version) +
-                  ", and this engine has " + kernel::engine_version() + ":";
+        heading = str_format("the checkpoint was written with DuckDB {}, and this engine has {}:",
+                             engine_version, kernel::engine_version());
         drop(i, "has state that only that version can read");
       }
     }
@@ -185,9 +186,9 @@ class TransferPlanner {
           "--keep-state " +
           rewritten;
     }
-    return Status(
-        Code::kPreconditionFailed,
-        heading + reasons + "\nTo continue without this state, add: --drop-state " + names);
+    return Status(Code::kPreconditionFailed,
+                  str_format("{}{}\nTo continue without this state, add: --drop-state {}", heading,
+                             reasons, names));
   }
 
  private:
@@ -208,12 +209,13 @@ class TransferPlanner {
       const bool has_other_layout =
           !saved.layout.empty() && !sink->layout.empty() && saved.layout != sink->layout;
       if (sink->kind != saved.kind || has_other_layout) {
-        return Status(Code::kPreconditionFailed,
-                      "the table " + sink->name + " has changed its " +
-                          (sink->kind != saved.kind ? "connector, delivery or rotation"
-                                                    : "destination, key or values") +
-                          " since the checkpoint, so its earlier rows would be missing or stale. "
-                          "Undo the change, or write to a new table");
+        return Status(
+            Code::kPreconditionFailed,
+            str_format("the table {} has changed its {} since the checkpoint, so its earlier rows "
+                       "would be missing or stale. Undo the change, or write to a new table",
+                       sink->name,
+                       sink->kind != saved.kind ? "connector, delivery or rotation"
+                                                : "destination, key or values"));
       }
       transfer_.sinks[saved.name] = sink->name;
     }
@@ -224,12 +226,13 @@ class TransferPlanner {
     for (const TableDescription& saved : saved_.sources) {
       const auto source = std::ranges::find(current_.sources, saved.name, &TableDescription::name);
       if (source == current_.sources.end()) {
-        losses_[saved.name] = "the source " + saved.name +
-                              " was removed. Under another name, its rows would be read twice";
+        losses_[saved.name] = str_format(
+            "the source {} was removed. Under another name, its rows would be read twice",
+            saved.name);
       } else if (source->location != saved.location) {
-        losses_[saved.name] =
-            "the table " + saved.name +
-            " has changed since the checkpoint, so it would be read from its start";
+        losses_[saved.name] = str_format(
+            "the table {} has changed since the checkpoint, so it would be read from its start",
+            saved.name);
       } else {
         transfer_.sources.insert(saved.name);
       }
@@ -398,11 +401,13 @@ class TransferPlanner {
       const StepDescription& step = current_.steps[i];
       for (const uint64_t upstream : step.retracting_steps) {
         if (origins_[i] != nullptr && origins_[upstream] == nullptr) {
-          drop(i, "holds the results of " + current_.steps[upstream].name + ", which starts empty");
+          drop(i, str_format("holds the results of {}, which starts empty",
+                             current_.steps[upstream].name));
           return true;
         }
         if (origins_[i] == nullptr && origins_[upstream] != nullptr && !step.is_auxiliary) {
-          drop(upstream, "emits updates of rows that the new step " + step.name + " has not seen");
+          drop(upstream,
+               str_format("emits updates of rows that the new step {} has not seen", step.name));
           return true;
         }
       }
@@ -420,7 +425,7 @@ class TransferPlanner {
 
   void record_loss(const StepDescription& saved, const std::string& reason) {
     if (!saved.is_auxiliary) {
-      losses_.emplace(saved.name, "the step " + saved.name + " " + reason);
+      losses_.emplace(saved.name, str_format("the step {} {}", saved.name, reason));
       may_lose_old_plan_ |= may_have_old_plan(saved);
     }
   }
@@ -455,7 +460,7 @@ Result<StateTransfer> plan_transfer(const StateDescription& saved, const JobPlan
 }
 
 bool may_drop_state(const JobPlan& job, const std::string& name) {
-  return ("," + job.spec().drop_state + ",").contains("," + name + ",");
+  return (str_format(",{},", job.spec().drop_state)).contains(str_format(",{},", name));
 }
 
 }  // namespace quorate::stream

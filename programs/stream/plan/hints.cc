@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <cctype>
 
+#include "base/format.h"
+
 namespace quorate::stream {
 namespace {
 
@@ -50,8 +52,7 @@ std::string syntax_hint(std::string_view error) {
     return "In a computed column, refer to a nested field like this: (payload).sent";
   }
   for (const ErrorHint& hint : kHints) {
-    const std::string error_prefix =
-        "SYNTAX ERROR AT OR NEAR \"" + std::string(hint.token) + "\"\n";
+    const std::string error_prefix = str_format("SYNTAX ERROR AT OR NEAR \"{}\"\n", hint.token);
     const size_t found = text.find(error_prefix);
     if (found != std::string::npos &&
         text.find(hint.line_substring, found + error_prefix.size()) != std::string::npos) {

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/table_query.h"
 #include "programs/stream/plan/hints.h"
@@ -50,7 +51,8 @@ Status JobPlan::load(std::unique_ptr<kernel::Engine> engine) {
   for (const SqlScript& script : spec_.scripts) {
     auto statements = engine_->read(script.name, script.text);
     if (const std::string hint = syntax_hint(statements.status().message()); !hint.empty()) {
-      return statements.status().with_message(statements.status().message() + "\n" + hint);
+      return statements.status().with_message(
+          str_format("{}\n{}", statements.status().message(), hint));
     }
     RETURN_IF_ERROR(statements);
     size_t position = 0;
@@ -107,8 +109,9 @@ Status JobPlan::check_statement(const kernel::Statement& statement) const {
     return Status::success();
   }
   if (tables_.contains(statement.table.name)) {
-    return Status(Code::kInvalidArgument,
-                  "table " + statement.table.name + " already exists, and cannot be redefined");
+    return Status(
+        Code::kInvalidArgument,
+        str_format("table {} already exists, and cannot be redefined", statement.table.name));
   }
   if (statement.table.is_view) {
     return Status::success();
@@ -122,14 +125,14 @@ Status JobPlan::check_statement(const kernel::Statement& statement) const {
 // in a cluster, and a job in a cluster cannot use standard input or output.
 Status JobPlan::check_table_access(const kernel::ConnectorTable& table) const {
   if (is_in_cluster(table) && spec_.cluster == nullptr && spec_.output != OutputMode::kReject) {
-    return Status(
-        Code::kInvalidArgument,
-        "table " + table.name + " is stored in a cluster: specify its address with --cluster");
+    return Status(Code::kInvalidArgument,
+                  str_format("table {} is stored in a cluster: specify its address with --cluster",
+                             table.name));
   }
   const std::string connector = option(table, "connector");
   if (spec_.output == OutputMode::kReject && (connector == "stdin" || connector == "stdout")) {
     return Status(Code::kInvalidArgument,
-                  "table " + table.name + ": a job in a cluster cannot use " + connector);
+                  str_format("table {}: a job in a cluster cannot use {}", table.name, connector));
   }
   return Status::success();
 }
@@ -170,8 +173,9 @@ Status JobPlan::prepare_output(kernel::Statement& statement) {
     if (other.target == statement.target && other.kind == statement.kind &&
         (is_updating || other.plan.is_updating())) {
       return Status(Code::kInvalidArgument,
-                    "another query writes into " + other.target +
-                        ", and one of the two emits updates. Combine them with UNION ALL");
+                    str_format("another query writes into {}, and one of the two emits updates. "
+                               "Combine them with UNION ALL",
+                               other.target));
     }
   }
   const kernel::ConnectorTable& target = tables_.at(statement.target);
@@ -193,8 +197,9 @@ Status JobPlan::check_unused_options() const {
     RETURN_IF_ERROR(check_option_scopes(table, is_read, is_written));
     if (table.is_view && !is_read) {
       return Status(Code::kInvalidArgument,
-                    "no query reads the materialized view " + name +
-                        ". To store its rows, add a connector: WITH (connector = 'keys')");
+                    str_format("no query reads the materialized view {}. To store its rows, add a "
+                               "connector: WITH (connector = 'keys')",
+                               name));
     }
   }
   return Status::success();
@@ -262,7 +267,7 @@ std::vector<std::string> JobPlan::no_output_warnings() const {
   std::vector<std::string> warnings;
   for (const kernel::Statement& statement : statements_) {
     if (const std::string reason = no_output_reason(statement, statements_); !reason.empty()) {
-      warnings.push_back(statement.location + ": " + reason);
+      warnings.push_back(str_format("{}: {}", statement.location, reason));
     }
   }
   return warnings;

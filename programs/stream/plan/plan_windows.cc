@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "programs/stream/connectors/options.h"
 
 namespace quorate::stream {
@@ -74,10 +75,10 @@ std::vector<kernel::WindowSpec> timed_windows(const kernel::Plan& plan) {
 }
 
 std::string describe_query(const kernel::Statement& query) {
-  std::string text = query.target.empty() ? "query\n" : "query into " + query.target + "\n";
+  std::string text = query.target.empty() ? "query\n" : str_format("query into {}\n", query.target);
   for (size_t i = 0; i < query.plan.nodes.size(); ++i) {
     const kernel::PlanNode& node = query.plan.nodes[i];
-    text += "  " + std::to_string(i) + ": " + node.text;
+    text += str_format("  {}: {}", i, node.text);
     for (const size_t input : node.inputs) {
       text += (input == node.inputs.front() ? "  <- " : ", ") + std::to_string(input);
     }
@@ -90,7 +91,7 @@ std::string describe_query(const kernel::Statement& query) {
     } else {
       wait_description = describe_emit_condition(node);
     }
-    text += wait_description.empty() ? "\n" : "  (" + wait_description + ")\n";
+    text += wait_description.empty() ? "\n" : str_format("  ({})\n", wait_description);
   }
   return text;
 }
@@ -102,17 +103,17 @@ std::vector<std::string> streaming_problems(const std::vector<kernel::Statement>
     if (statement.kind != kernel::Statement::Kind::kQuery) {
       continue;
     }
-    const std::string query = "query " + std::to_string(++number) + ": ";
+    const std::string query = str_format("query {}: ", ++number);
     for (const kernel::PlanNode& node : statement.plan.nodes) {
       if (waits_for_end(node)) {
-        problems.push_back(query + "it emits rows only when the input ends: " +
-                           statement.plan.not_streamable_reason);
+        problems.push_back(str_format("{}it emits rows only when the input ends: {}", query,
+                                      statement.plan.not_streamable_reason));
         break;
       }
     }
     for (const std::string& expression : statement.plan.nondeterministic_expressions) {
-      problems.push_back(query + "its results would differ after a restart, because of " +
-                         expression);
+      problems.push_back(str_format("{}its results would differ after a restart, because of {}",
+                                    query, expression));
     }
   }
   return problems;
@@ -127,8 +128,8 @@ std::string no_output_reason(const kernel::Statement& query,
     const bool waits = query.kind == kernel::Statement::Kind::kQuery && waits_for_end(node);
     if (const auto* const source =
             waits ? find_upstream(query.plan, node, reads_unbounded) : nullptr) {
-      return "this query emits rows only when its input ends, and " + source->table +
-             " has no end: " + query.plan.not_streamable_reason;
+      return str_format("this query emits rows only when its input ends, and {} has no end: {}",
+                        source->table, query.plan.not_streamable_reason);
     }
   }
   return {};

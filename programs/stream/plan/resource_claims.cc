@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <filesystem>
 
+#include "base/format.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/plan/table_file.h"
 
@@ -30,9 +31,9 @@ Status ResourceClaims::claim(const kernel::ConnectorTable& table, bool is_writte
       first.is_written || is_written || location == kStandardInput || reads_queue;
   if (is_exclusive && first != use) {
     return Status(Code::kInvalidArgument,
-                  "table " + table.name + (is_written ? " writes " : " reads ") + location +
-                      ", which table " + first.table + (first.is_written ? " writes" : " reads") +
-                      ". The two uses conflict");
+                  str_format("table {}{}{}, which table {}{}. The two uses conflict", table.name,
+                             is_written ? " writes " : " reads ", location, first.table,
+                             first.is_written ? " writes" : " reads"));
   }
   return Status::success();
 }

@@ -5,6 +5,7 @@
 #include <map>
 #include <set>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "programs/stream/connectors/kafka/client.h"
 #include "programs/stream/connectors/options.h"
@@ -23,9 +24,9 @@ std::string location_of_source(const kernel::ConnectorTable& table) {
     text += is_ignored ? "" : name + '=' + value + ' ';
   }
   for (const std::string& column : table.key) {
-    text += "key " + column + ' ';
+    text += str_format("key {} ", column);
   }
-  return text + "by " + table.event_time;
+  return str_format("{}by {}", text, table.event_time);
 }
 
 TableDescription describe_sink(const JobPlan& job, const kernel::Statement& query) {
@@ -34,7 +35,7 @@ TableDescription describe_sink(const JobPlan& job, const kernel::Statement& quer
     return sink;
   }
   const kernel::ConnectorTable& table = job.tables().at(query.target);
-  sink.location = option(table, "connector") + " " + option(table, "keyspace") + " ";
+  sink.location = str_format("{} {} ", option(table, "connector"), option(table, "keyspace"));
   if (has_keyed_rows(table)) {
     sink.location += key_expression(table);
   } else if (is_in_kafka(table)) {
@@ -44,8 +45,9 @@ TableDescription describe_sink(const JobPlan& job, const kernel::Statement& quer
   }
   if (query.plan.is_updating()) {
     const bool has_score = option(table, "connector") == "sorted_set";
-    sink.layout = sink.location + "\n" + key_expression(table) + "\n" + option(table, "value") +
-                  (has_score ? sorted_set_expressions(table).score : "");
+    sink.layout =
+        str_format("{}\n{}\n{}{}", sink.location, key_expression(table), option(table, "value"),
+                   has_score ? sorted_set_expressions(table).score : "");
   }
   return sink;
 }
@@ -228,7 +230,7 @@ class StateDescriber {
       for (const kernel::ColumnSpec& column : input) {
         columns.names.push_back(column.name);
         columns.types.push_back(column.type);
-        step.definition += converts_rows ? "" : ", " + column.name + " " + column.type;
+        step.definition += converts_rows ? "" : str_format(", {} {}", column.name, column.type);
       }
       step.inputs.push_back(converts_rows ? std::move(columns) : InputColumns());
     }
@@ -237,9 +239,8 @@ class StateDescriber {
     std::erase(step.definition, kernel::kKeyEnd);
     // A retraction must be computed as its row was.
     if (!upstream.retracting_steps.empty()) {
-      step.definition = "of updates #" +
-                        std::to_string(hash64(upstream.transformations) % 1'000'000'000) + ": " +
-                        step.definition;
+      step.definition = str_format(
+          "of updates #{}: {}", hash64(upstream.transformations) % 1'000'000'000, step.definition);
     }
     return step;
   }
@@ -252,8 +253,7 @@ class StateDescriber {
     }
     for (const auto& [key, steps] : groups) {
       for (size_t i = 0; !key.first.empty() && steps.size() > 1 && i < steps.size(); ++i) {
-        steps[i]->definition +=
-            ", " + std::to_string(i + 1) + " of " + std::to_string(steps.size());
+        steps[i]->definition += str_format(", {} of {}", i + 1, steps.size());
       }
     }
   }
@@ -311,13 +311,13 @@ std::string table_signature(const kernel::ConnectorTable& table) {
     text += may_change_on_resume(option) ? "" : option + '=' + value + ' ';
   }
   for (const kernel::ComputedColumn& column : table.computed_columns) {
-    text += column.name + " AS " + column.expression + ' ';
+    text += str_format("{} AS {} ", column.name, column.expression);
   }
   for (const std::string& column : table.key) {
-    text += "key " + column + ' ';
+    text += str_format("key {} ", column);
   }
   text += table.arrival_column.empty() ? "" : table.arrival_column + " AS _arrival ";
-  return text + "by " + table.event_time;
+  return str_format("{}by {}", text, table.event_time);
 }
 
 std::string query_signature(const JobPlan& job, const kernel::Plan& plan) {

@@ -5,6 +5,7 @@
 #include <optional>
 #include <set>
 
+#include "base/format.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/sink.h"
@@ -52,7 +53,7 @@ std::optional<size_t> trace_through_maps(const kernel::Plan& plan, size_t column
 Result<kernel::FilterProjectChain> compile_key(kernel::Engine& engine,
                                                const kernel::ConnectorTable& target) {
   return engine.compile(target.columns,
-                        "SELECT (" + key_expression(target) + ")::VARCHAR FROM edge");
+                        str_format("SELECT ({})::VARCHAR FROM edge", key_expression(target)));
 }
 
 // EmitMode says when a node of the query plan emits rows: as events arrive (kEvents), when a window
@@ -109,7 +110,7 @@ EmitMode find_emit_mode(kernel::Plan& plan, size_t node_index, const ViewPlanLoo
 Status prepare_updates(kernel::Engine& engine, const kernel::ConnectorTable& target,
                        kernel::Plan& plan) {
   const auto fail = [&target](const std::string& text) {
-    return Status(Code::kInvalidArgument, "table " + target.name + ": " + text);
+    return Status(Code::kInvalidArgument, str_format("table {}: {}", target.name, text));
   };
   if (option(target, "delivery") == "at_least_once") {
     return fail(
@@ -118,8 +119,9 @@ Status prepare_updates(kernel::Engine& engine, const kernel::ConnectorTable& tar
   }
   const std::string key = key_expression(target);
   if (has_verbatim_format(target) && (key.empty() || !is_in_kafka(target))) {
-    return fail("this query emits updates, which format = '" + option(target, "format") +
-                "' can only write to a Kafka topic with a key");
+    return fail(str_format(
+        "this query emits updates, which format = '{}' can only write to a Kafka topic with a key",
+        option(target, "format")));
   }
   if (key.empty()) {
     if (!option(target, "value").empty()) {
@@ -172,11 +174,11 @@ Status prepare_append_only(kernel::Engine& engine, const kernel::ConnectorTable&
   }
   if (mode == EmitMode::kMixed) {
     return Status(Code::kInvalidArgument,
-                  "table " + target.name +
-                      ": the last row written for a key wins, but the branches of this UNION ALL "
-                      "have no common order. Either all branches must emit rows as events arrive, "
-                      "or all must use tumble or hop windows. To mix them, give each branch its "
-                      "own INSERT and distinct keys");
+                  str_format("table {}: the last row written for a key wins, but the branches of "
+                             "this UNION ALL have no common order. Either all branches must emit "
+                             "rows as events arrive, or all must use tumble or hop windows. To mix "
+                             "them, give each branch its own INSERT and distinct keys",
+                             target.name));
   }
   auto chain = compile_key(engine, target);
   RETURN_IF_ERROR(chain);

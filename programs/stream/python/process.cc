@@ -12,6 +12,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/names.h"
 
@@ -117,11 +118,10 @@ Status PythonProcess::check_function(const kernel::PythonFunction& function) {
   for (const auto& [name, value] : function.options) {
     if (!is_valid_option(name, value)) {
       return Status(Code::kInvalidArgument,
-                    "invalid option " + name + " = '" + value +
-                        "'. The options are on_error ('fail', 'skip' or 'return'), batch and keyed "
-                        "(true or false), concurrency (1 to " +
-                        std::to_string(kConcurrencyMax) +
-                        "), key (a parameter), and timeout (a number of seconds)");
+                    str_format("invalid option {} = '{}'. The options are on_error ('fail', 'skip' "
+                               "or 'return'), batch and keyed (true or false), concurrency (1 to "
+                               "{}), key (a parameter), and timeout (a number of seconds)",
+                               name, value, kConcurrencyMax));
     }
   }
   if (const std::string conflict = find_option_conflict(function); !conflict.empty()) {
@@ -181,7 +181,7 @@ Status PythonProcess::spawn() {
                                  .has_own_process_group = true});
   if (!child.ok()) {
     return make_error(Code::kUnavailable,
-                      "cannot start " + interpreter_ + ": " + child.status().message());
+                      str_format("cannot start {}: {}", interpreter_, child.status().message()));
   }
   child_ = std::move(*child);
   socket_ = std::move(sockets->parent);
@@ -227,10 +227,10 @@ Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::tim
   while (size > 0) {
     if (Clock::now() >= deadline) {
       stop();
-      return make_error(
-          Code::kUnavailable,
-          "has not returned in time, so its process was killed. If one call needs more than " +
-              std::to_string(timeout_.count()) + " s, raise the option timeout");
+      return make_error(Code::kUnavailable,
+                        str_format("has not returned in time, so its process was killed. If one "
+                                   "call needs more than {} s, raise the option timeout",
+                                   timeout_.count()));
     }
     pollfd poll_fd{socket_.get(), event, 0};
     (void)::poll(&poll_fd, 1, 100);
@@ -239,10 +239,11 @@ Status PythonProcess::transfer(char* bytes, size_t size, short event, Clock::tim
                         : ::send(socket_.get(), bytes, size, MSG_DONTWAIT | MSG_NOSIGNAL);
     if (transferred == 0 || (transferred < 0 && errno != EAGAIN && errno != EINTR)) {
       const system::ExitStatus status = stop();
-      return make_error(Code::kUnavailable,
-                        status.signal != 0 ? "has crashed: its process died of signal " +
-                                                 std::to_string(status.signal)
-                                           : "exited with code " + std::to_string(status.code));
+      return make_error(
+          Code::kUnavailable,
+          status.signal != 0
+              ? str_format("has crashed: its process died of signal {}", status.signal)
+              : str_format("exited with code {}", status.code));
     }
     bytes += std::max<ssize_t>(transferred, 0);
     size -= static_cast<size_t>(std::max<ssize_t>(transferred, 0));
@@ -260,7 +261,7 @@ system::ExitStatus PythonProcess::stop() {
 }
 
 Status PythonProcess::make_error(Code code, const std::string& text) const {
-  return Status(code, label_of(function_) + " " + text);
+  return Status(code, str_format("{} {}", label_of(function_), text));
 }
 
 }  // namespace quorate::stream

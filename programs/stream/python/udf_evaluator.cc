@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <iostream>
 
+#include "base/format.h"
+
 namespace quorate::stream {
 namespace {
 
@@ -26,9 +28,8 @@ Result<kernel::ExternalFunctions::Call> UdfEvaluator::define(
     const kernel::PythonFunction& function) {
   RETURN_IF_ERROR(PythonProcess::check_function(function));
   if (processes_.size() + keyed_functions_.size() == kFunctionsMax) {
-    return Status(
-        Code::kInvalidArgument,
-        "a job can have at most " + std::to_string(kFunctionsMax) + " functions in Python");
+    return Status(Code::kInvalidArgument,
+                  str_format("a job can have at most {} functions in Python", kFunctionsMax));
   }
   if (function.options.contains("step")) {
     step_names_[function.name] = function.option("step");
@@ -72,9 +73,10 @@ void UdfEvaluator::count_failures(const std::string& function,
                                   const PythonProcess::Response& response) {
   const std::lock_guard lock(failures_->mutex);
   if (!failures_->counts.contains(function)) {
-    std::cerr << "quorate stream: the function " + function +
-                     " returns NULL for the rows on which it fails. The first failure:\n" +
-                     response.traceback + "\n";
+    std::cerr << str_format(
+        "quorate stream: the function {} returns NULL for the rows on which it fails. The first "
+        "failure:\n{}\n",
+        function, response.traceback);
   }
   failures_->counts[function] += response.failures;
 }

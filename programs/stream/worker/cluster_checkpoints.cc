@@ -9,6 +9,7 @@
 #include <thread>
 #include <vector>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/checkpoint/checkpoint_image.h"
 #include "programs/stream/checkpoint/checkpoint_storage.h"
@@ -33,7 +34,7 @@ Result<std::string> CheckpointFileStore::read(const std::string& path) {
   }
   const auto bytes = bucket_->get(path);
   if (bytes.status().code() == Code::kNotFound) {
-    return Status(Code::kUnavailable, path + ": " + bytes.status().message());
+    return Status(Code::kUnavailable, str_format("{}: {}", path, bytes.status().message()));
   }
   RETURN_IF_ERROR(bytes);
   return unframed_checkpoint(*bytes, path);
@@ -184,7 +185,7 @@ class ClusterCheckpoints final : public CheckpointStorage {
 
   Status commit(const StoredCheckpoint& checkpoint) override {
     verbs::CommitCheckpoint request = make_commit_request(checkpoint, assignment_);
-    const std::string path = directory() + "/" + checkpoint.name.text();
+    const std::string path = str_format("{}/{}", directory(), checkpoint.name.text());
     // A small checkpoint is stored in the Raft log, unless it depends on checkpoint files. Others
     // go into a file. Without --checkpoints there is no place for files, so try to compress it to
     // fit.
@@ -226,7 +227,7 @@ class ClusterCheckpoints final : public CheckpointStorage {
   }
 
   Result<std::string> read(const std::string& name) const override {
-    return CheckpointFileStore(directory()).read(directory() + "/" + name);
+    return CheckpointFileStore(directory()).read(str_format("{}/{}", directory(), name));
   }
 
   // Each call creates its own CheckpointFileStore, because the checkpoint thread and the compaction
@@ -238,16 +239,17 @@ class ClusterCheckpoints final : public CheckpointStorage {
           "the state of the job is too large for the cluster's Raft log. Start the workers "
           "with --checkpoints PLACE: a directory that all of them share, or s3://BUCKET");
     }
-    return CheckpointFileStore(directory()).write(directory() + "/" + name.text(), bytes);
+    return CheckpointFileStore(directory())
+        .write(str_format("{}/{}", directory(), name.text()), bytes);
   }
 
  private:
   // Returns the folder for this job's checkpoint files. It includes the job's submission time,
   // because another cluster may use the same store for a job of the same name.
   [[nodiscard]] std::string directory() const {
-    return assignment_.worker.checkpoint_location + "/" + percent_encode(assignment_.worker.pool) +
-           "/" + percent_encode(assignment_.job) + "/" +
-           std::to_string(assignment_.submitted_at_ms);
+    return str_format("{}/{}/{}/{}", assignment_.worker.checkpoint_location,
+                      percent_encode(assignment_.worker.pool), percent_encode(assignment_.job),
+                      assignment_.submitted_at_ms);
   }
 
   // Deletes all files except those that the checkpoints in `retained_paths` need. `retained_paths`
@@ -263,7 +265,7 @@ class ClusterCheckpoints final : public CheckpointStorage {
       }
     }
     for (const std::string& name : obsolete_files(store_.list(directory()), kept, attempt())) {
-      store_.remove(directory() + "/" + name);
+      store_.remove(str_format("{}/{}", directory(), name));
     }
   }
 
@@ -290,7 +292,7 @@ Result<StoredCheckpoint> read_checkpoint(uint64_t number, const std::string& pat
   }
   checkpoint.name = *name;
   checkpoint.read_file = [folder = folder_of(path)](const std::string& file) {
-    auto bytes = CheckpointFileStore(folder).read(folder + "/" + file);
+    auto bytes = CheckpointFileStore(folder).read(str_format("{}/{}", folder, file));
     if (!bytes.ok()) {
       bytes = bytes.status().with_message(
           bytes.status().message() +

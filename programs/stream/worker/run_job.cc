@@ -16,6 +16,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/cluster/assignment.h"
 #include "programs/stream/connectors/cluster/cluster_table_connector.h"
@@ -176,8 +177,8 @@ Status export_job(const WorkerOptions& worker, const ExportOptions& options) {
   const std::string script(status->script);
   const std::string path = options.directory + "/job.sql";
   if (error || !(std::ofstream(path) << script << std::flush)) {
-    return Status(Code::kUnavailable,
-                  "cannot write " + path + ": " + (error ? error.message() : std::strerror(errno)));
+    return Status(Code::kUnavailable, str_format("cannot write {}: {}", path,
+                                                 error ? error.message() : std::strerror(errno)));
   }
   ClusterTableConnector table_connector(**client, worker);
   const auto job = Job::make({{{options.job, script}}, OutputMode::kDiscard, &table_connector});

@@ -11,6 +11,7 @@
 #include <ctime>
 #include <utility>
 
+#include "base/format.h"
 #include "base/parse.h"
 
 namespace quorate::stream::s3 {
@@ -73,25 +74,25 @@ std::map<std::string, std::string> signed_headers(const S3Request& request,
   if (!credentials.session_token.empty()) {
     headers.emplace("x-amz-security-token", credentials.session_token);
   }
-  std::string canonical = std::string(request.method) + "\n" + std::string(request.path) + "\n" +
-                          std::string(request.query) + "\nhost:" + std::string(request.host) + "\n";
+  std::string canonical = str_format("{}\n{}\n{}\nhost:{}\n", request.method, request.path,
+                                     request.query, request.host);
   std::string names = "host";
   for (const auto& [name, value] : headers) {  // in the required order, which is alphabetical
-    canonical += name + ":" + value + "\n";
+    canonical += str_format("{}:{}\n", name, value);
     names += ";" + name;
   }
-  canonical += "\n" + names + "\n" + body_hash;
-  const std::string scope = day + "/" + credentials.region + "/s3/aws4_request";
+  canonical += str_format("\n{}\n{}", names, body_hash);
+  const std::string scope = str_format("{}/{}/s3/aws4_request", day, credentials.region);
   std::string key = "AWS4" + credentials.secret;
   for (const std::string_view part : {std::string_view(day), std::string_view(credentials.region),
                                       std::string_view("s3"), std::string_view("aws4_request")}) {
     key = hmac(key, part);
   }
-  const std::string signature =
-      hex(hmac(key, "AWS4-HMAC-SHA256\n" + time + "\n" + scope + "\n" + hex(sha256(canonical))));
-  headers.emplace("Authorization", "AWS4-HMAC-SHA256 Credential=" + credentials.key_id + "/" +
-                                       scope + ", SignedHeaders=" + names +
-                                       ", Signature=" + signature);
+  const std::string signature = hex(
+      hmac(key, str_format("AWS4-HMAC-SHA256\n{}\n{}\n{}", time, scope, hex(sha256(canonical)))));
+  headers.emplace("Authorization",
+                  str_format("AWS4-HMAC-SHA256 Credential={}/{}, SignedHeaders={}, Signature={}",
+                             credentials.key_id, scope, names, signature));
   return headers;
 }
 
@@ -107,7 +108,7 @@ std::string getenv_or(const char* name, const std::string& fallback) {
 std::string region() { return getenv_or("AWS_REGION", "us-east-1"); }
 
 std::string endpoint() {
-  return getenv_or("AWS_ENDPOINT_URL", "https://s3." + region() + ".amazonaws.com");
+  return getenv_or("AWS_ENDPOINT_URL", str_format("https://s3.{}.amazonaws.com", region()));
 }
 
 // Returns the host:port of a URL.
@@ -145,11 +146,11 @@ std::string xml_unescape(std::string_view text) {
 
 // Returns the text of each XML element with this name.
 std::vector<std::string> xml_element_texts(std::string_view xml, const std::string& name) {
-  const std::string begin = "<" + name + ">";
+  const std::string begin = str_format("<{}>", name);
   std::vector<std::string> texts;
   for (size_t at = xml.find(begin); at != std::string_view::npos; at = xml.find(begin, at)) {
     at += begin.size();
-    const size_t end = std::min(xml.find("</" + name + ">", at), xml.size());
+    const size_t end = std::min(xml.find(str_format("</{}>", name), at), xml.size());
     texts.push_back(xml_unescape(xml.substr(at, end - at)));
   }
   return texts;
@@ -168,8 +169,9 @@ S3Bucket::S3Bucket()
 
 client::HttpRequest S3Bucket::make_request(const std::string& method, const std::string& path,
                                            const std::string& query, std::string body) const {
-  client::HttpRequest request{
-      .method = method, .target = query.empty() ? path : path + "?" + query, .idempotent = true};
+  client::HttpRequest request{.method = method,
+                              .target = query.empty() ? path : str_format("{}?{}", path, query),
+                              .idempotent = true};
   for (const auto& [name, value] :
        signed_headers({method, host_, path, query, body}, credentials_, std::time(nullptr))) {
     request.headers.emplace_back(name, value);
@@ -206,14 +208,14 @@ Result<std::vector<std::string>> S3Bucket::list(const std::string& url) {
   do {
     std::string continuation;
     if (!next_token.empty()) {
-      continuation = "continuation-token=" + uri_encode(next_token, false) + "&";
+      continuation = str_format("continuation-token={}&", uri_encode(next_token, false));
     }
-    const auto response = http_.call(
-        make_request("GET", "/" + uri_encode(bucket, false),
-                     continuation + "list-type=2&prefix=" + uri_encode(prefix, false), ""));
+    const auto response = http_.call(make_request(
+        "GET", "/" + uri_encode(bucket, false),
+        str_format("{}list-type=2&prefix={}", continuation, uri_encode(prefix, false)), ""));
     RETURN_IF_ERROR(response);
     for (const std::string& key : xml_element_texts(response->body, "Key")) {
-      urls.push_back(std::string(kScheme) + bucket + "/" + key);
+      urls.push_back(str_format("{}{}/{}", kScheme, bucket, key));
     }
     const auto tokens = xml_element_texts(response->body, "NextContinuationToken");
     next_token = tokens.empty() ? "" : tokens.front();

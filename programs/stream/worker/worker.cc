@@ -16,6 +16,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "base/parse.h"
 #include "base/text.h"
 #include "os/process.h"
@@ -25,7 +26,7 @@
 namespace quorate::stream {
 
 uint64_t process_tree_memory(int pid) {
-  const std::filesystem::path folder = "/proc/" + std::to_string(pid);
+  const std::filesystem::path folder = str_format("/proc/{}", pid);
   uint64_t total = 0;
   uint64_t resident = 0;
   uint64_t shared = 0;
@@ -48,7 +49,7 @@ uint64_t process_tree_memory(int pid) {
 CheckpointCleaner::CheckpointCleaner(Client& client, const WorkerOptions& worker)
     : client_(client),
       worker_(worker),
-      folder_(worker.checkpoint_location + "/" + percent_encode(worker.pool)),
+      folder_(str_format("{}/{}", worker.checkpoint_location, percent_encode(worker.pool))),
       store_(folder_) {}
 
 void CheckpointCleaner::clean(const SubmissionsByJob& started) {
@@ -95,10 +96,11 @@ void CheckpointCleaner::clean(const std::string& job, std::set<std::string>& sub
       needed.insert(*path);
     }
   }
-  const std::string folder = folder_ + "/" + percent_encode(job);
+  const std::string folder = str_format("{}/{}", folder_, percent_encode(job));
   const bool was_known = !submissions.empty();
   std::erase_if(submissions, [&](const std::string& submission) {
-    return submission != current_submission && clean_folder(folder + "/" + submission, needed);
+    return submission != current_submission &&
+           clean_folder(str_format("{}/{}", folder, submission), needed);
   });
   if (!current_submission.empty()) {
     submissions.insert(current_submission);
@@ -119,7 +121,7 @@ bool CheckpointCleaner::clean_folder(const std::string& folder,
     }
   }
   for (const std::string& file : obsolete_files(store_.list(folder), kept, UINT64_MAX)) {
-    store_.remove(folder + "/" + file);
+    store_.remove(str_format("{}/{}", folder, file));
   }
   store_.remove(folder);
   return kept.empty();
@@ -156,9 +158,10 @@ constexpr auto kTick = std::chrono::milliseconds(5);
 void log_line(const std::string& text) { std::cerr << "quorate stream worker: " << text << "\n"; }
 
 std::string memory_limit_message(uint64_t limit) {
-  return "it was killed, because it needed more than " + std::to_string(limit >> 20) +
-         " MiB of memory, including checkpoints and Python functions. Keep less state, or "
-         "raise the limit: quorate stream worker --memory SIZE";
+  return str_format(
+      "it was killed, because it needed more than {} MiB of memory, including checkpoints and "
+      "Python functions. Keep less state, or raise the limit: quorate stream worker --memory SIZE",
+      limit >> 20);
 }
 
 // Returns true if all nodes in the reply of KV.SLOTS advertise a loopback address. The address
@@ -190,7 +193,7 @@ Result<std::unique_ptr<Worker>> Worker::make(WorkerOptions options) {
 }
 
 Status Worker::run(const system::GracefulStop& stop) {
-  log_line(options_.name + " takes jobs of the pool " + options_.pool);
+  log_line(str_format("{} takes jobs of the pool {}", options_.name, options_.pool));
   while (!stop.is_requested()) {
     enforce_memory_limits();
     reap();
@@ -225,7 +228,7 @@ void Worker::request_jobs() {
     for (const verbs::Assignment& job : leased->jobs) {
       const Assignment assignment = assignment_of(job, options_);
       if (const Status status = start(assignment); !status.ok()) {
-        log_line(assignment.job + " could not be started: " + status.message());
+        log_line(str_format("{} could not be started: {}", assignment.job, status.message()));
         (void)end_assignment(*client_, assignment, verbs::AttemptOutcome::kTransientError,
                              status.message());
       }
@@ -291,7 +294,7 @@ Status Worker::start(Assignment assignment) {
   Result<Process> process =
       spare_process_.child.pid() != 0 ? std::exchange(spare_process_, {}) : spawn();
   RETURN_IF_ERROR(process);
-  log_line("runs " + assignment.job + " with token " + std::to_string(assignment.token));
+  log_line(str_format("runs {} with token {}", assignment.job, assignment.token));
   // Give the job's process all known nodes, since those on the worker's command line may be gone.
   assignment.worker.nodes.clear();
   for (const std::string& node : client_->nodes()) {
@@ -328,9 +331,9 @@ void Worker::reap() {
       if (job->second.is_over_memory_limit) {
         reason = memory_limit_message(options_.memory_bytes);
       } else if (status->signal != 0) {
-        reason = "its process died of signal " + std::to_string(status->signal);
+        reason = str_format("its process died of signal {}", status->signal);
       }
-      log_line(job->second.assignment.job + ": " + reason);
+      log_line(str_format("{}: {}", job->second.assignment.job, reason));
       (void)end_assignment(*client_, job->second.assignment, verbs::AttemptOutcome::kTransientError,
                            reason);
     }

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/when_all.h"
 #include "state/batch.h"
@@ -248,7 +249,7 @@ Status partial_batch_error(const Status& failure) {
   }
   return with_code(
       failure, Code::kUnknownOutcome,
-      "only part of the batch was applied: " + std::string(info_of(failure.code()).name) + ": ");
+      str_format("only part of the batch was applied: {}: ", info_of(failure.code()).name));
 }
 
 }  // namespace

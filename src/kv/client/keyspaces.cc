@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "base/when_all.h"
@@ -21,7 +22,7 @@ constexpr uint8_t kLocalReadsFlag = 2;
 constexpr int kBackingFlagShift = 2;  // the mode has two bits
 
 Status not_found_error(const std::string& name) {
-  return Status(Code::kNotFound, "there is no keyspace '" + name + "'");
+  return Status(Code::kNotFound, str_format("there is no keyspace '{}'", name));
 }
 
 Status used_by_cache_error(const std::string& region, bool is_backing) {
@@ -29,24 +30,26 @@ Status used_by_cache_error(const std::string& region, bool is_backing) {
                                  ? "the keyspace is the backing of a cache region; remove that"
                                  : "the keyspace has cache settings; remove them";
   return Status(Code::kPreconditionFailed,
-                reason + " first: quorate cache delete-region " + region);
+                str_format("{} first: quorate cache delete-region {}", reason, region));
 }
 
 Status backed_keyspace_error(const std::string& name) {
   return Status(
       Code::kPreconditionFailed,
-      "the keyspace '" + name + "' has a backing store, so only cache commands can use it");
+      str_format("the keyspace '{}' has a backing store, so only cache commands can use it", name));
 }
 
 Status database_name_error(const std::string& name) {
   return Status(Code::kInvalidArgument,
-                "'" + name + "' is a database of the keyspace '" + parent_name(name) +
-                    "': it cannot be created, changed or dropped separately from that keyspace");
+                str_format("'{}' is a database of the keyspace '{}': it cannot be created, changed "
+                           "or dropped separately from that keyspace",
+                           name, parent_name(name)));
 }
 
 Status ids_exhausted_error() {
-  return Status(Code::kQuotaExceeded, "all " + std::to_string(kRealKeyspaceIdMax) +
-                                          " keyspace ids are used up; an id is never reused");
+  return Status(
+      Code::kQuotaExceeded,
+      str_format("all {} keyspace ids are used up; an id is never reused", kRealKeyspaceIdMax));
 }
 
 bool is_default(std::string_view name) { return name == kDefaultKeyspace; }
@@ -106,10 +109,10 @@ void apply_update(const Keyspaces::SettingsUpdate& requested, KeyspaceSettings& 
 }
 
 Status volatility_change_error(const Keyspace& keyspace) {
-  return Status(Code::kPreconditionFailed,
-                "the keyspace '" + keyspace.name + "' is " +
-                    (keyspace.settings.is_volatile ? "volatile" : "durable") +
-                    ", and that cannot be changed; create another keyspace");
+  return Status(
+      Code::kPreconditionFailed,
+      str_format("the keyspace '{}' is {}, and that cannot be changed; create another keyspace",
+                 keyspace.name, keyspace.settings.is_volatile ? "volatile" : "durable"));
 }
 
 meta::ChangeObject make_change_object(const Keyspace& keyspace) {
@@ -369,9 +372,10 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<KeyspacePage
 
 Status Keyspaces::check_placement(const CreateRequest& create_request) const {
   if (create_request.partitions == 0 || create_request.partitions > proposer_.groups()) {
-    return Status(Code::kInvalidArgument, "a keyspace must have from 1 to " +
-                                              std::to_string(proposer_.groups()) +
-                                              " partitions, at most one per Raft group");
+    return Status(
+        Code::kInvalidArgument,
+        str_format("a keyspace must have from 1 to {} partitions, at most one per Raft group",
+                   proposer_.groups()));
   }
   if (!create_request.groups.empty() && create_request.groups.size() != create_request.partitions) {
     return Status(Code::kInvalidArgument, "name one group for each partition");

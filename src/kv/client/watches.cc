@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/text.h"
@@ -27,9 +28,9 @@ constexpr uint64_t kScanPageItems = 4'096;
 
 Status compacted_error(GroupId group, Revision begin) {
   return Status(Code::kPreconditionFailed,
-                "compacted: the history of group " + std::to_string(group.value()) +
-                    " begins after revision " + std::to_string(begin.value()) +
-                    "; read the keys again and watch from there");
+                str_format("compacted: the history of group {} begins after revision {}; read the "
+                           "keys again and watch from there",
+                           group, begin));
 }
 
 Status invalid_cursor_error() {
@@ -245,8 +246,8 @@ Status Watches::PrefixWatch::set_start_revision(GroupRevision& position,
     return Status(Code::kInvalidArgument, "the cursor belongs to another watch");
   }
   if (resume_position->delivered_through > usage.revision) {
-    return Status(Code::kInvalidArgument, "group " + std::to_string(position.group.value()) +
-                                              " has not reached that revision");
+    return Status(Code::kInvalidArgument,
+                  str_format("group {} has not reached that revision", position.group));
   }
   position.delivered_through = resume_position->delivered_through;
   const State* const local_state = machine_cast<State>(

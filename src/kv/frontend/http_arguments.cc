@@ -6,6 +6,7 @@
 #include <boost/json/serialize.hpp>
 #include <span>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "kv/verbs/json_field.h"
 
@@ -19,7 +20,7 @@ namespace {
 constexpr std::string_view kBase64NameSuffix = "_base64";
 
 Status type_error(std::string_view name, std::string_view expected) {
-  return invalid_argument_error("'" + std::string(name) + "' must be " + std::string(expected));
+  return invalid_argument_error(str_format("'{}' must be {}", name, expected));
 }
 
 // Returns the result's value. On failure, it records the error in `source` and returns nullopt.
@@ -37,8 +38,7 @@ Result<std::string_view> decode_field(std::string_view name, bool has_text,
                                       std::string_view base64_text, kv::StringArena& arena) {
   const std::string base64_name = std::string(name).append(kBase64NameSuffix);
   if (has_text) {
-    return invalid_argument_error("give '" + std::string(name) + "' or '" + base64_name +
-                                  "', not both");
+    return invalid_argument_error(str_format("give '{}' or '{}', not both", name, base64_name));
   }
   std::optional<std::string> bytes = base64_decode(base64_text);
   if (!bytes) {
@@ -116,8 +116,7 @@ const json::value* JsonBodyFields::find(std::string_view name) {
   ASSERT(known_name_count_ < known_names_.size());
   known_names_[known_name_count_++] = name;
   if (item_ != nullptr && !item_->is_object()) {
-    record_error(
-        invalid_argument_error("each of '" + std::string(list_name_) + "' must be an object"));
+    record_error(invalid_argument_error(str_format("each of '{}' must be an object", list_name_)));
   }
   return object_.if_contains({name.data(), name.size()});
 }
@@ -229,8 +228,7 @@ Status JsonBodyFields::finish() {
         names += ", " + std::string(each).append(kBase64NameSuffix);
       }
     }
-    return invalid_argument_error("unknown field '" + std::string(name) +
-                                  "'; known here: " + names);
+    return invalid_argument_error(str_format("unknown field '{}'; known here: {}", name, names));
   }
   return first_error();
 }

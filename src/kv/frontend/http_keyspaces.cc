@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "base/format.h"
 #include "kv/frontend/http.h"
 
 #include <algorithm>
@@ -91,7 +92,7 @@ Status read_optional_flag(const boost::json::object& body, std::string_view name
     return Status::success();
   }
   if (!value->is_bool()) {
-    return Status(Code::kInvalidArgument, "'" + std::string(name) + "' must be true or false");
+    return Status(Code::kInvalidArgument, str_format("'{}' must be true or false", name));
   }
   setting = value->get_bool();
   return Status::success();

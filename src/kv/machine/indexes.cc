@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "kv/verbs/index_key.h"
@@ -86,16 +87,17 @@ IndexedValues indexed_values(std::span<const SecondaryIndexes::Index> indexes,
 
 Status unique_violation_error(std::string_view name) {
   return Status(Code::kAlreadyExists,
-                "another key has this value, and the index '" + std::string(name) + "' is unique",
+                str_format("another key has this value, and the index '{}' is unique", name),
                 Reason::kNotUnique);
 }
 
 Status not_indexable_error(std::string_view name) {
   static_assert(limits::kKvIndexedBytesMax == 512 && limits::kJsonDepthMax == 32);
-  return Status(Code::kTooLarge,
-                "the unique index '" + std::string(name) +
-                    "' cannot check this document; the limits are 509 bytes for a text, 500 digits "
-                    "and an exponent of 30000 for a number, and 32 levels of nesting");
+  return Status(
+      Code::kTooLarge,
+      str_format("the unique index '{}' cannot check this document; the limits are 509 bytes for a "
+                 "text, 500 digits and an exponent of 30000 for a number, and 32 levels of nesting",
+                 name));
 }
 
 // Returns the smallest index number that is unused in the keyspace. An index that is being dropped
@@ -308,7 +310,7 @@ Result<bool> SecondaryIndexes::create(const CreateIndex& command, bool has_keys)
   std::vector<Index>& all = indexes_[command.keyspace];
   if (all.size() == limits::kKvIndexesMax) {
     return Status(Code::kQuotaExceeded,
-                  "a keyspace has at most " + std::to_string(limits::kKvIndexesMax) + " indexes");
+                  str_format("a keyspace has at most {} indexes", limits::kKvIndexesMax));
   }
   Index index;
   index.name = command.index;

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <optional>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "kv/verbs/index_key.h"
@@ -138,8 +139,8 @@ Answer KeyQueryExecutor::answer(const Scan& scan, Stamp now) const {
 // them after the revision `after` without missing any.
 Status KeyQueryExecutor::check_resume_revision(const ChangeHistory& source, Revision after) const {
   if (after < source.begin()) {
-    return Status(Code::kPreconditionFailed, "compacted: the history begins after revision " +
-                                                 std::to_string(source.begin().value()));
+    return Status(Code::kPreconditionFailed,
+                  str_format("compacted: the history begins after revision {}", source.begin()));
   }
   if (after > revision()) {
     return Status(Code::kInvalidArgument, "the group has not reached that revision");

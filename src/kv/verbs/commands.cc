@@ -6,6 +6,7 @@
 #include <algorithm>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "kv/verbs/index_key.h"
 #include "kv/verbs/json_field.h"
@@ -40,10 +41,10 @@ Result<std::string> encode_index_value(const std::optional<std::string_view>& va
   constexpr size_t kFramingBytes = 3;  // the type and the terminator of a text
   std::string bytes;
   if (value.has_value() && !append_ordered(parse_scalar(*value), bytes)) {
-    return Status(Code::kInvalidArgument,
-                  "'" + std::string(name) +
-                      "' must be text, a number, true, false or null, of at most " +
-                      std::to_string(limits::kKvIndexedBytesMax - kFramingBytes) + " bytes");
+    return Status(
+        Code::kInvalidArgument,
+        str_format("'{}' must be text, a number, true, false or null, of at most {} bytes", name,
+                   limits::kKvIndexedBytesMax - kFramingBytes));
   }
   return bytes;
 }
@@ -153,12 +154,12 @@ FieldError RedisBatch::error() const {
 
 Status RedisBatch::check_supported() const {
   if (level > state::kFormatLevel) {
-    return Status(Code::kCorrupted, "Redis commands of format level " + std::to_string(level));
+    return Status(Code::kCorrupted, str_format("Redis commands of format level {}", level));
   }
   for (const std::string_view list : {commands, else_commands}) {
     if (const std::optional<std::string> name = redis::first_unknown_command(list, level)) {
-      return Status(Code::kCorrupted, "there is no Redis command " + *name + " at format level " +
-                                          std::to_string(level));
+      return Status(Code::kCorrupted,
+                    str_format("there is no Redis command {} at format level {}", *name, level));
     }
   }
   return Status::success();

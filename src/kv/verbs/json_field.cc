@@ -7,6 +7,7 @@
 #include <functional>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 
 namespace quorate::kv {
@@ -380,8 +381,8 @@ Status check_path(std::string_view path) {
       path.empty() || path.front() == '.' || path.back() == '.' || path.contains("..");
   if (has_empty_name || path.size() > limits::kKvIndexPathBytesMax) {
     return Status(Code::kInvalidArgument,
-                  "a path must be field names separated by dots, of at most " +
-                      std::to_string(limits::kKvIndexPathBytesMax) + " bytes");
+                  str_format("a path must be field names separated by dots, of at most {} bytes",
+                             limits::kKvIndexPathBytesMax));
   }
   return Status::success();
 }

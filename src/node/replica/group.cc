@@ -6,6 +6,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/mutant.h"
 #include "node/storage/storage.h"
 #include "raft/config_change.h"
@@ -665,11 +666,11 @@ bool Group::halt_if_unsafe(const raft::Entry& entry) {
   ASSERT(state_.is_between_entries(), "a retry needs a state without part of the entry");
   const std::optional<CommandId> skip = crash_guard_.unconfirmed_skip(entry.index);
   if (skip.has_value()) {
-    halt("command " + skip->text() + " is not skipped until all replicas have agreed");
+    halt(str_format("command {} is not skipped until all replicas have agreed", skip->text()));
   } else if (crash_guard_.must_halt(entry.index)) {
-    halt("the node crashed " + std::to_string(crash_guard_.crash_record().crashes) +
-         " times while it applied " +
-         save_halting_command(entry, crash_guard_.suspect_command().value()));
+    halt(str_format("the node crashed {} times while it applied {}",
+                    crash_guard_.crash_record().crashes,
+                    save_halting_command(entry, crash_guard_.suspect_command().value())));
   } else {
     return false;
   }
@@ -679,15 +680,16 @@ bool Group::halt_if_unsafe(const raft::Entry& entry) {
 
 void Group::halt_at_entry(const raft::Entry& entry, const Status& failure) {
   if (failure.code() != Code::kCorrupted) {
-    return halt("entry " + std::to_string(entry.index.value()) + ": " + halt_message(failure));
+    return halt(str_format("entry {}: {}", entry.index, halt_message(failure)));
   }
   const CommandId command{id(), entry.index, state_.next_command()};
-  halt(failure.message() + ", so the node cannot apply " + save_halting_command(entry, command));
+  halt(str_format("{}, so the node cannot apply {}", failure.message(),
+                  save_halting_command(entry, command)));
   crash_guard_.on_undecodable(context_.now, command);
 }
 
 void Group::halt_at_snapshot(Index index, const Status& failure) {
-  halt("snapshot " + std::to_string(index.value()) + ": " + halt_message(failure));
+  halt(str_format("snapshot {}: {}", index, halt_message(failure)));
 }
 
 std::string Group::save_halting_command(const raft::Entry& entry, const CommandId& command_id) {
@@ -698,14 +700,14 @@ std::string Group::save_halting_command(const raft::Entry& entry, const CommandI
   }
   const Result<std::string> saved_file = context_.options.save_command(command_id, command);
   if (saved_file.ok()) {
-    text += "; the command is saved in the file " + *saved_file + " in the data directory";
+    text += str_format("; the command is saved in the file {} in the data directory", *saved_file);
   } else {
     text += "; cannot save the command: " + saved_file.status().message();
   }
   if (const Status status = check_never_completed(command_id); !status.ok()) {
-    return text + ". It cannot be skipped, because this node " + status.message();
+    return str_format("{}. It cannot be skipped, because this node {}", text, status.message());
   }
-  return text + ". Its skip file is named " + SkippedCommand::file_name(command_id);
+  return str_format("{}. Its skip file is named {}", text, SkippedCommand::file_name(command_id));
 }
 
 // Resumes a replica that halted because an entry crashed the node repeatedly. This is safe: the

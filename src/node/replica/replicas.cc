@@ -5,6 +5,7 @@
 #include <map>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/prng.h"
@@ -319,9 +320,9 @@ Status Replicas::check_not_halted(GroupId id) const {
     return Status::success();
   }
   return Status(Code::kInternal,
-                "group " + std::to_string(id.value()) +
-                    " is halted, because the nodes cannot apply one of its commands; an operator "
-                    "must act: see 'quorate cluster status'");
+                str_format("group {} is halted, because the nodes cannot apply one of its "
+                           "commands; an operator must act: see 'quorate cluster status'",
+                           id));
 }
 
 std::vector<GroupId> Replicas::recently_replaced() const {
@@ -676,7 +677,7 @@ std::vector<GroupId> accept_data_loss(std::span<wal::RecoveredGroup> groups, Sto
     if (!is_only_voter(log, storage.snapshots(), options)) {
       continue;
     }
-    const std::string name = "group " + std::to_string(log.group.value());
+    const std::string name = str_format("group {}", log.group);
     for (const wal::LogHole& hole : std::exchange(log.holes, {})) {
       std::vector<wal::Record> replacements;
       for (Index index = hole.first; index <= hole.last; ++index) {
@@ -691,14 +692,13 @@ std::vector<GroupId> accept_data_loss(std::span<wal::RecoveredGroup> groups, Sto
         replacements.push_back(std::move(empty));
       }
       wal.append(log.group, nullptr, replacements);
-      storage.add_startup_message(name + " continues without its entries " +
-                                  std::to_string(hole.first.value()) + " to " +
-                                  std::to_string(hole.last.value()));
+      storage.add_startup_message(
+          str_format("{} continues without its entries {} to {}", name, hole.first, hole.last));
     }
     if (std::exchange(log.tail_suspect, false)) {
       wal.clear_tail_suspect(log.group);
-      storage.add_startup_message(name + " continues without any entries that followed entry " +
-                                  std::to_string(log.last.value()));
+      storage.add_startup_message(
+          str_format("{} continues without any entries that followed entry {}", name, log.last));
     }
     accepted_groups.push_back(log.group);
   }
@@ -726,10 +726,10 @@ Status with_version_advice(const Status& error, GroupId id, env::Disk& disk,
     writer_version = "version " + last_version;
   }
   return error.with_message(
-      "the data of group " + std::to_string(id.value()) + " was written by " + writer_version +
-      " and this version cannot read it (" + error.message() +
-      "). The file is not damaged, and nothing was changed: start the "
-      "version that wrote it, make a backup, and restore it into a new cluster");
+      str_format("the data of group {} was written by {} and this version cannot read it ({}). The "
+                 "file is not damaged, and nothing was changed: start the version that wrote it, "
+                 "make a backup, and restore it into a new cluster",
+                 id, writer_version, error.message()));
 }
 
 // Creates replicas from the recovered logs and snapshots.
@@ -786,8 +786,7 @@ Status ReplicaLoader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
     wal::RecoveredGroup log;
     log.group = group;
     log.tail_suspect = true;
-    storage_.add_startup_message("group " + std::to_string(group.value()) +
-                                 " has a snapshot but no log");
+    storage_.add_startup_message(str_format("group {} has a snapshot but no log", group));
     RETURN_IF_ERROR(load_group(log, &info));
   }
   // Raft may have found that a replica lacks entries (see raft::reconcile_restored_state()). Such a
@@ -810,12 +809,10 @@ Status ReplicaLoader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
   }
   if (!damaged_group_list.empty()) {
     storage_.add_startup_message(
-        "a part of the log is damaged, and no other node has it. These groups are unavailable: " +
-        damaged_group_list +
-        ". Restore a backup; or, to continue without that part, create an empty file \"" +
-        kAcceptLossFileName +
-        "\" in the data directory and restart the "
-        "node");
+        str_format("a part of the log is damaged, and no other node has it. These groups are "
+                   "unavailable: {}. Restore a backup; or, to continue without that part, create "
+                   "an empty file \"{}\" in the data directory and restart the node",
+                   damaged_group_list, kAcceptLossFileName));
   }
   return storage_.set_suspects(suspects, true);
 }
@@ -823,8 +820,9 @@ Status ReplicaLoader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
 Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
                                  const wal::SnapshotInfo* snapshot) {
   if (log.group.value() > storage_.identity().groups) {
-    return Status(Code::kCorrupted, "the log mentions group " + std::to_string(log.group.value()) +
-                                        ", which this cluster does not have");
+    return Status(
+        Code::kCorrupted,
+        str_format("the log mentions group {}, which this cluster does not have", log.group));
   }
   raft::RestoredState restored;
   restored.hard_state = hard_state_of(log.state);
@@ -854,10 +852,12 @@ Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
     }
   } else if (!log.compacted.none()) {
     if (is_only_member(replicas_.find(GroupId(0)), options_.id)) {
-      return Status(Code::kCorrupted,
-                    "no snapshot of group " + std::to_string(log.group.value()) +
-                        " can be read, and no other node has its state; the files were left as "
-                        "they are: restore a copy of the data directory, or restore a backup");
+      return Status(
+          Code::kCorrupted,
+          str_format(
+              "no snapshot of group {} can be read, and no other node has its state; the files "
+              "were left as they are: restore a copy of the data directory, or restore a backup",
+              log.group));
     }
     discard_group(log);
     restored.last = Index();
@@ -894,8 +894,8 @@ Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
 // Removes what is left of a replica whose snapshot is lost, so that the leader sends a new
 // snapshot.
 void ReplicaLoader::discard_group(const wal::RecoveredGroup& log) {
-  storage_.add_startup_message("group " + std::to_string(log.group.value()) +
-                               " lost its snapshot and will be brought up to date by its leader");
+  storage_.add_startup_message(str_format(
+      "group {} lost its snapshot and will be brought up to date by its leader", log.group));
   storage_.wal().remove_group(log.group);
   // Remove old snapshot files, which could otherwise seem newer than the leader's snapshot.
   storage_.snapshots().remove_group(log.group);
@@ -940,12 +940,11 @@ Status recover(const Environment& environment, const RecoveryDependencies& deps)
   RETURN_IF_ERROR(storage.open_identity());
   deps.context.active_level = storage.identity().level;
   if (deps.context.active_level > environment.registry.level()) {
-    return Status(Code::kCorrupted,
-                  "the cluster has been upgraded to format level " +
-                      std::to_string(deps.context.active_level) +
-                      ", and this release knows level " +
-                      std::to_string(environment.registry.level()) +
-                      "; the data is unchanged: start the release that the other nodes run");
+    return Status(
+        Code::kCorrupted,
+        str_format("the cluster has been upgraded to format level {}, and this release knows level "
+                   "{}; the data is unchanged: start the release that the other nodes run",
+                   deps.context.active_level, environment.registry.level()));
   }
   wal::Options wal_options = deps.context.options.wal;
   wal_options.preloaded_kinds = {static_cast<uint8_t>(raft::EntryKind::kConfig)};

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "state/volatile_group.h"
@@ -202,9 +203,10 @@ Status WritePath::check_effects(std::string_view payload) {
 }
 
 Status WritePath::report_undecodable(const Status& cause) {
-  const Status error(Code::kInternal,
-                     "the leader of group " + std::to_string(raft_log_.id().value()) +
-                         " refused a command that it cannot decode: " + cause.message());
+  const Status error(
+      Code::kInternal,
+      str_format("the leader of group {} refused a command that it cannot decode: {}",
+                 raft_log_.id(), cause.message()));
   context_.background_failures.record("undecodable_command", error);
   return error;
 }

@@ -4,6 +4,7 @@
 #include <iterator>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/mutant.h"
 #include "node/runtime/peers.h"
 #include "node/storage/flush_wait_queue.h"
@@ -184,8 +185,8 @@ void GroupLog::serve_reads(Instant now) {
 void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
   if (status.code() == Code::kUnavailable) {
     storage_.fail(status.with_message(
-        "entry " + std::to_string(index.value()) + " of group " + std::to_string(id_.value()) +
-        " cannot be read, and no other node has it: " + status.message()));
+        str_format("entry {} of group {} cannot be read, and no other node has it: {}", index, id_,
+                   status.message())));
   }
   if (status.code() == Code::kCorrupted) {
     ++context_.counters.holes_found;

@@ -7,6 +7,8 @@
 #include <string>
 #include <utility>
 
+#include "base/format.h"
+
 namespace quorate::node {
 namespace {
 
@@ -76,8 +78,8 @@ class SpillFiles::FileSpillArea final : public state::SpillArea {
   void on_damage(uint64_t address) override {
     if (files_.read_error_.ok()) {
       files_.read_error_ =
-          Status(Code::kCorrupted, path_of(address / kFileBytes) + " is corrupted at offset " +
-                                       std::to_string(address % kFileBytes));
+          Status(Code::kCorrupted, str_format("{} is corrupted at offset {}",
+                                              path_of(address / kFileBytes), address % kFileBytes));
     }
   }
 

@@ -7,6 +7,7 @@
 
 #include "base/codec.h"
 #include "base/crc.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "wal/retrying_read.h"
 
@@ -32,10 +33,10 @@ constexpr size_t kVersionFileBytesMax = 100;
 
 Status old_level_error(uint8_t level) {
   return Status(Code::kCorrupted,
-                "the cluster's active format level is " + std::to_string(level) +
-                    ", and this release needs level " + std::to_string(kPreviousReleaseLevel) +
-                    "; the data is unchanged: run release 0.3.0 on all nodes, then 'quorate "
-                    "cluster upgrade finalize', and then this release");
+                str_format("the cluster's active format level is {}, and this release needs level "
+                           "{}; the data is unchanged: run release 0.3.0 on all nodes, then "
+                           "'quorate cluster upgrade finalize', and then this release",
+                           level, kPreviousReleaseLevel));
 }
 
 std::string encode(const Identity& identity) {
@@ -239,8 +240,8 @@ Status Storage::open_identity() {
   }
   if (identity_.node != options.id) {
     return Status(Code::kInvalidArgument,
-                  "the data directory belongs to node " + std::to_string(identity_.node.value()) +
-                      ", not to node " + std::to_string(options.id.value()));
+                  str_format("the data directory belongs to node {}, not to node {}",
+                             identity_.node, options.id));
   }
   if (const std::optional<Duration> clock_offset = clock_file_.load()) {
     context_.clock.restore_offset(*clock_offset);

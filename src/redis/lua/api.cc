@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cstdlib>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "redis/lua/job.h"
 #include "redis/wire/reply_element.h"
@@ -303,7 +304,7 @@ int call_command(lua_State* lua) {
   script.scratch_buffer.clear();
   ReplyWriter reply(script.scratch_buffer, script.protocol, limits::kRedisReplyBytesMax);
   if (error.empty() && equals_ignore_case(script.argument_buffer[0], "info")) {
-    reply.verbatim("# Server\r\nredis_version:" + std::string(kRedisVersion) + "\r\n");
+    reply.verbatim(str_format("# Server\r\nredis_version:{}\r\n", kRedisVersion));
   } else if (!error.empty() || !(error = command_error(script)).empty()) {
     reply.error(error);
   } else if (const Outcome outcome = script.call.run_nested(script.argument_buffer, reply);

@@ -11,6 +11,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "redis/ordered/sorted_set.h"
 #include "state/slab.h"
 
@@ -85,8 +86,8 @@ SetOperation::SetOperation(Call& call, Kind kind) : call_(call), kind_(kind) {
   const size_t keys_at = stores_result_ ? 3 : 2;
   const int64_t key_count = call.integer(keys_at - 1);
   if (key_count < 1) {
-    Call::fail("ERR at least 1 input key is needed for '" + std::string(call.command.name) +
-               "' command");
+    Call::fail(
+        str_format("ERR at least 1 input key is needed for '{}' command", call.command.name));
   }
   Call::require(static_cast<uint64_t>(key_count) <= call.size() - keys_at, kSyntaxError);
   for (const std::string_view key :

@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "base/format.h"
 #include "redis/ordered/stream.h"
 
 namespace quorate::redis::ordered {
@@ -14,8 +15,8 @@ namespace {
 void require_key_and_group(const ConsumerGroup& group, std::string_view key, std::string_view name,
                            std::string_view context = {}) {
   if (!group.found()) {
-    Call::fail("NOGROUP No such key " + in_quotes(key) + " or consumer group " + in_quotes(name) +
-               std::string(context));
+    Call::fail(str_format("NOGROUP No such key {} or consumer group {}{}", in_quotes(key),
+                          in_quotes(name), context));
   }
 }
 
@@ -101,9 +102,9 @@ XreadCommand::XreadCommand(Call& call) : call_(call) {
   const size_t remaining_arguments = call.size() - at - 1;
   Call::require(remaining_arguments > 0, kSyntaxError);
   if (remaining_arguments % 2 != 0) {
-    Call::fail("ERR Unbalanced " + in_quotes(call.command.name) +
-               " list of streams: for each stream key an ID or '" + (has_group_ ? '>' : '$') +
-               "' must be specified.");
+    Call::fail(str_format(
+        "ERR Unbalanced {} list of streams: for each stream key an ID or '{}' must be specified.",
+        in_quotes(call.command.name), has_group_ ? '>' : '$'));
   }
   Call::require(!has_group_ || group_.has_value(), "ERR Missing GROUP option for XREADGROUP");
   keys_ = call.arguments.subspan(at + 1, remaining_arguments / 2);

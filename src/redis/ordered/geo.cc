@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "base/format.h"
 #include "redis/families.h"
 #include "redis/number/geohash.h"
 #include "redis/ordered/sorted_set.h"
@@ -15,8 +16,8 @@ namespace {
 GeoPoint parse_point(const Call& call, size_t at) {
   const GeoPoint point{parse_score(call, at), parse_score(call, at + 1)};
   if (!point.is_in_bounds()) {
-    Call::fail("ERR invalid longitude,latitude pair " + format_fixed(point.longitude, 6) + "," +
-               format_fixed(point.latitude, 6));
+    Call::fail(str_format("ERR invalid longitude,latitude pair {},{}",
+                          format_fixed(point.longitude, 6), format_fixed(point.latitude, 6)));
   }
   return point;
 }
@@ -240,9 +241,9 @@ void GeoSearch::check_options() const {
                " is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
   }
   if (syntax_ == kGeosearchOptions && (!center_syntax_.has_value() || !has_size_)) {
-    Call::fail(std::string("ERR exactly one of ") +
-               (center_syntax_.has_value() ? "BYRADIUS and BYBOX" : "FROMMEMBER or FROMLONLAT") +
-               " can be specified for " + std::string(call_[0]));
+    Call::fail(str_format(
+        "ERR exactly one of {} can be specified for {}",
+        center_syntax_.has_value() ? "BYRADIUS and BYBOX" : "FROMMEMBER or FROMLONLAT", call_[0]));
   }
   Call::require(!stops_at_count_ || count_max_ != UINT64_MAX,
                 "ERR the ANY argument requires COUNT argument");

@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "redis/families.h"
 #include "redis/ordered/stream.h"
 
@@ -468,15 +469,16 @@ void xrange(Call& call) {
 
 void require_syntax(const Call& call, bool condition) {
   if (!condition) {
-    Call::fail("ERR unknown subcommand or wrong number of arguments for " + in_quotes(call[1]) +
-               ". Try " + upper_case(call[0]) + " HELP.");
+    Call::fail(
+        str_format("ERR unknown subcommand or wrong number of arguments for {}. Try {} HELP.",
+                   in_quotes(call[1]), upper_case(call[0])));
   }
 }
 
 void require_group(const Call& call, const ConsumerGroup& group) {
   if (!group.found()) {
-    Call::fail("NOGROUP No such consumer group " + in_quotes(call[3]) + " for key name " +
-               in_quotes(call[2]));
+    Call::fail(str_format("NOGROUP No such consumer group {} for key name {}", in_quotes(call[3]),
+                          in_quotes(call[2])));
   }
 }
 

@@ -6,6 +6,7 @@
 #include <functional>
 #include <vector>
 
+#include "base/format.h"
 #include "redis/families.h"
 #include "redis/plain/parts.h"
 #include "state/decimal.h"
@@ -238,8 +239,8 @@ std::string fold_bits(Call& call, BitOperator operation, Arguments keys) {
 // Computes DIFF, DIFF1 or ANDOR, which combine the first source with the OR of the others.
 std::string combine_first_with_others(Call& call, BitOperator operation, Arguments keys) {
   if (keys.size() < 2) {
-    Call::fail("ERR BITOP " + upper_case(call[1]) +
-               " must be called with at least two source keys.");
+    Call::fail(str_format("ERR BITOP {} must be called with at least two source keys.",
+                          upper_case(call[1])));
   }
   std::string first(source_bits(call, keys.front()));
   call.maybe_yield_for_bytes(first.size());

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <array>
 
+#include "base/format.h"
 #include "redis/families.h"
 #include "redis/plain/hash.h"
 
@@ -30,7 +31,7 @@ Stamp parse_field_expiry(const Call& call, size_t at, ExpiryFormat format) {
   }
   const int64_t base = is_absolute(format) ? 0 : call.now().millis();
   if (number > (kFieldExpiryMillisMax - base) / millis_per_unit(format)) {
-    Call::fail("ERR invalid expire time in '" + std::string(call.command.name) + "' command");
+    Call::fail(str_format("ERR invalid expire time in '{}' command", call.command.name));
   }
   return Stamp::from_millis(base + number * millis_per_unit(format));
 }
@@ -94,8 +95,8 @@ struct FieldExpiryOptions : FieldListParser {
                  !call.is_keyword(at, is_hsetex ? "keepttl" : "persist")) {
         fail_unknown_argument(call[at]);
       } else if (expiry.has_value() || is_keep_or_persist) {
-        Call::fail(std::string("ERR Only one of EX, PX, EXAT, PXAT or ") +
-                   (is_hsetex ? "KEEPTTL" : "PERSIST") + " arguments can be specified");
+        Call::fail(str_format("ERR Only one of EX, PX, EXAT, PXAT or {} arguments can be specified",
+                              is_hsetex ? "KEEPTTL" : "PERSIST"));
       } else if (expiry_keyword == kExpiryKeywords.end()) {
         is_keep_or_persist = true;
       } else {

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <vector>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "redis/number/score.h"
 #include "state/decimal.h"
@@ -24,8 +25,7 @@ bool is_infinite(std::string_view text) {
 int64_t parse_integer_in_range(const Call& call, size_t at, int64_t min, int64_t max) {
   const int64_t number = call.integer(at);
   if (number < min || number > max) {
-    Call::fail("ERR value is out of range, value must between " + std::to_string(min) + " and " +
-               std::to_string(max));
+    Call::fail(str_format("ERR value is out of range, value must between {} and {}", min, max));
   }
   return number;
 }
@@ -39,7 +39,7 @@ Stamp parse_expiry(const Call& call, size_t at, ExpiryFormat format, bool must_b
   int64_t millis = 0;
   if (__builtin_mul_overflow(number, millis_per_unit(format), &millis) ||
       millis > INT64_MAX - base.millis() || (must_be_positive && number <= 0)) {
-    Call::fail("ERR invalid expire time in '" + std::string(call.command.name) + "' command");
+    Call::fail(str_format("ERR invalid expire time in '{}' command", call.command.name));
   }
   Call::require(millis <= kExpiryMillisMax - base.millis(),
                 "TOOLARGE a key expires in the year 9999 at the latest");

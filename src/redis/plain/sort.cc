@@ -4,6 +4,7 @@
 #include <bit>
 #include <vector>
 
+#include "base/format.h"
 #include "redis/families.h"
 #include "redis/number/score.h"
 #include "redis/ordered/list.h"
@@ -85,9 +86,9 @@ class SortCommand {
   [[nodiscard]] std::string_view pattern_at(size_t at) const {
     const ClientAccess& access = call_.context.access;
     if (has_star(call_[at]) && !(access.has_all_slots() && access.has_rights(rights::kRead, {}))) {
-      Call::fail(
-          "ERR " + upper_case(call_[at - 1]) + " option of SORT denied " +
-          (access.has_all_slots() ? "due to insufficient ACL permissions." : "in Cluster mode."));
+      Call::fail(str_format(
+          "ERR {} option of SORT denied {}", upper_case(call_[at - 1]),
+          access.has_all_slots() ? "due to insufficient ACL permissions." : "in Cluster mode."));
     }
     return call_[at];
   }

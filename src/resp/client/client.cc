@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/when_all.h"
@@ -296,7 +297,7 @@ std::string Client::rights_error(const CommandTable::Entry& entry) const {
     return "NOPERM only administrators of the cluster may use this command";
   }
   if ((flags & kDangerous) != 0 && !login_.has_rights(rights::kDangerous, "")) {
-    return "NOPERM this user has no permissions to run the '" + entry.name + "' command";
+    return str_format("NOPERM this user has no permissions to run the '{}' command", entry.name);
   }
   if ((flags & kAdmin) == 0) {
     return {};
@@ -311,9 +312,9 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
     return error;
   }
   if (is_in_push_mode() && (spec.flags & kAllowedInPushMode) == 0) {
-    return "ERR Can't execute '" + entry.name + "': only " +
-           (key_watch_id != 0 ? "KV.UNWATCH" : "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE") +
-           " / PING / QUIT / RESET are allowed in this context";
+    return str_format(
+        "ERR Can't execute '{}': only {} / PING / QUIT / RESET are allowed in this context",
+        entry.name, key_watch_id != 0 ? "KV.UNWATCH" : "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE");
   }
   if (!moving_error().empty() && creates_session_state(entry)) {
     return std::string(moving_error());
@@ -322,7 +323,8 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
   // array. An attacker who can make another service connect to this port can smuggle in a line of
   // text much more easily than an array.
   if ((spec.flags & kNoInline) != 0 && connection_.is_inline()) {
-    return "ERR '" + entry.name + "' must be sent as a RESP array, not as an inline command";
+    return str_format("ERR '{}' must be sent as a RESP array, not as an inline command",
+                      entry.name);
   }
   // Limit the number of arguments, so that a handler cannot block the event loop for long. Commands
   // that run in the state machine are exempt, because the state machine limits their work. A prefix
@@ -333,8 +335,8 @@ std::string Client::admission_error(const CommandTable::Entry& entry, Arguments 
       (!spec.action.runs_in_state_machine() && execution_kind != ExecutionKind::kPrefix);
   if (arguments.size() > kHandlerArgumentsMax && runs_on_loop &&
       (spec.flags & kManyArguments) == 0) {
-    return "TOOLARGE '" + entry.name + "' accepts at most " + std::to_string(kHandlerArgumentsMax) +
-           " arguments";
+    return str_format("TOOLARGE '{}' accepts at most {} arguments", entry.name,
+                      kHandlerArgumentsMax);
   }
   return {};
 }

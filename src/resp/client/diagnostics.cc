@@ -6,6 +6,7 @@
 #include <cstring>
 #include <utility>
 
+#include "base/format.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
 
@@ -34,7 +35,7 @@ bool may_view_diagnostics(const LoginState& login) {
 void append_truncated(std::string_view word, std::string& out) {
   out.append(word.substr(0, kSlowlogArgumentBytesMax));
   if (word.size() > kSlowlogArgumentBytesMax) {
-    out.append("... (" + std::to_string(word.size() - kSlowlogArgumentBytesMax) + " more bytes)");
+    out.append(str_format("... ({} more bytes)", word.size() - kSlowlogArgumentBytesMax));
   }
 }
 
@@ -116,8 +117,7 @@ SlowLog::EncodedArguments SlowLog::truncate_arguments(Arguments arguments) {
     Writer(words).bytes(text);
   }
   if (kept_count < arguments.size()) {
-    Writer(words).bytes("... (" + std::to_string(arguments.size() - kept_count) +
-                        " more arguments)");
+    Writer(words).bytes(str_format("... ({} more arguments)", arguments.size() - kept_count));
   }
   return words;
 }
@@ -154,7 +154,7 @@ void SlowLog::add_batch(Client& client, Duration duration, std::string_view comm
     Writer(words).bytes(text);
   }
   if (count > 0) {
-    Writer(words).bytes("... (" + std::to_string(count) + " more commands)");
+    Writer(words).bytes(str_format("... ({} more commands)", count));
   }
   add_truncated(client, duration, std::move(words));
 }
@@ -310,8 +310,7 @@ void run_slowlog_reset(Client& client, Arguments, ReplyWriter& reply) {
 void run_monitor(Client& client, Arguments, ReplyWriter& reply) {
   MonitorClients& monitors = client.context().monitors;
   if (monitors.size() >= kMonitorsMax && !monitors.contains(client)) {
-    return reply.error("BUSY this node already has " + std::to_string(kMonitorsMax) +
-                       " MONITOR clients");
+    return reply.error(str_format("BUSY this node already has {} MONITOR clients", kMonitorsMax));
   }
   monitors.add(client);
   reply.ok();

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/mutant.h"
 #include "base/shrink.h"
 #include "resp/client/large_replies.h"
@@ -406,12 +407,12 @@ void Pipeline::record_write(Revision first, Revision last) {
 
 void Pipeline::record_script_calls(const kv::RedisBatchResult& result) {
   const auto audit = [this](std::string_view name, std::string_view outcome) {
-    login_.audit(std::string(name) + " " + login_.keyspace_name() + " in a script", outcome);
+    login_.audit(str_format("{} {} in a script", name, login_.keyspace_name()), outcome);
   };
   for (const std::string_view name : result.destructive_commands) {
     audit(name, "requested");
     login_.report_deletion({listener::Deletion::Kind::kKeys,
-                            std::string(name) + " in " + login_.keyspace_name(),
+                            str_format("{} in {}", name, login_.keyspace_name()),
                             login_.keyspace_name(), deadline_ - kLeaderTimeout});
   }
   for (const redis::ScriptCallCount& calls : result.script_calls) {
@@ -641,7 +642,8 @@ void Pipeline::on_failure(const Status& status) {
   // The script may have called a command such as FLUSHALL, but the response that would say so is
   // lost. So write an audit log entry to be safe.
   if (status.code() == Code::kUnknownOutcome && runs_lua(in_flight_batch_.commands)) {
-    login_.audit("a script in " + login_.keyspace_name() + " with an unknown outcome", "requested");
+    login_.audit(str_format("a script in {} with an unknown outcome", login_.keyspace_name()),
+                 "requested");
   }
   if (is_outcome_unknown(status) && !in_flight_batch_.done &&
       !MUTANT(pipeline_reports_lost_leader)) {

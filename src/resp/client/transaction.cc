@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
@@ -66,7 +67,7 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
   if ((flags & kNoMulti) != 0 || !(runs_in_state_machine || runs_after_commit || is_immediate)) {
     ++entry.rejected;
     if (entry.name != "save" && entry.name != "shutdown") {  // Redis allows the others
-      abort("ERR '" + entry.name + "' is not allowed inside a transaction");
+      abort(str_format("ERR '{}' is not allowed inside a transaction", entry.name));
     }
     return kNotAllowedInTransaction;
   }
@@ -335,14 +336,15 @@ void start_exec(Client& client, Arguments arguments, ReplyTicket ticket) {
   for (const Transaction::QueuedCommand& queued : exec->contents->commands) {
     if (redis::is_destructive(queued.entry->spec->flags) ||
         (queued.entry->spec->flags & kAdmin) != 0) {
-      client.audit(queued.entry->name + " " + client.login().keyspace_name() + " in a transaction",
-                   "requested");
+      client.audit(
+          str_format("{} {} in a transaction", queued.entry->name, client.login().keyspace_name()),
+          "requested");
     }
     if (redis::is_destructive(queued.entry->spec->flags)) {
       const std::string keyspace = client.login().keyspace_name();
       client.login().report_deletion({listener::Deletion::Kind::kKeys,
-                                      queued.entry->name + " in " + keyspace, keyspace,
-                                      client.context().clock.now()});
+                                      str_format("{} in {}", queued.entry->name, keyspace),
+                                      keyspace, client.context().clock.now()});
     }
     client.context().monitors.feed(client, *queued.entry, exec->contents->arguments_of(queued));
     if (!queued.runs_in_state_machine) {

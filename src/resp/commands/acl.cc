@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <set>
 
+#include "base/format.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
 
@@ -36,7 +37,7 @@ void run_acl_cat(Client& client, Arguments arguments, ReplyWriter& reply) {
     const std::string_view words[] = {"command", "list", "filterby", "aclcat", arguments[2]};
     run_command_list(client, words, reply);
   } else {
-    reply.error("ERR Unknown category '" + std::string(arguments[2].substr(0, 128)) + "'");
+    reply.error(str_format("ERR Unknown category '{}'", arguments[2].substr(0, 128)));
   }
 }
 
@@ -155,7 +156,7 @@ void start_acl_list(Client& client, Arguments, ReplyTicket ticket) {
         }
         const std::string flags = user.hash.empty() ? " on nopass " : " on ";
         if (kWithRules) {
-          reply.bulk("user " + user.name + flags + patterns + rules.commands);
+          reply.bulk(str_format("user {}{}{}{}", user.name, flags, patterns, rules.commands));
         } else {
           reply.bulk(user.name);
         }
@@ -290,8 +291,9 @@ void start_acl_setuser(Client& client, Arguments arguments, ReplyTicket ticket) 
     if (!change.add(rule)) {
       // A rule that starts with > or < contains a password, so show only its first character.
       const std::string redacted_rule(rule.substr(0, rule.find_first_of("><") == 0 ? 1 : 128));
-      return target.fail("ERR Error in ACL SETUSER modifier '" + redacted_rule +
-                         "': Quorate's users have no equivalent of this rule");
+      return target.fail(str_format(
+          "ERR Error in ACL SETUSER modifier '{}': Quorate's users have no equivalent of this rule",
+          redacted_rule));
     }
   }
   if (!admit_user_change(target)) {

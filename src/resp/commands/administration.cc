@@ -3,6 +3,7 @@
 // monitoring tools can connect. The command table entries of INFO and COMMAND are here too.
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/glob.h"
 #include "redis/messages.h"
 #include "resp/client/reply_target.h"
@@ -199,8 +200,7 @@ std::optional<uint64_t> parse_memory(std::string_view text) {
 }
 
 std::string config_set_error(std::string_view name, std::string_view reason) {
-  return "ERR CONFIG SET failed (possibly related to argument '" + std::string(name) + "') - " +
-         std::string(reason);
+  return str_format("ERR CONFIG SET failed (possibly related to argument '{}') - {}", name, reason);
 }
 
 // One setting in a CONFIG GET or CONFIG SET, with its value. Settings that are stored in Raft
@@ -357,8 +357,8 @@ void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
     const ConfigParameter* const setting = find_setting(arguments[at]);
     const std::string name(arguments[at].substr(0, 128));
     if (setting == nullptr) {
-      return target.fail("ERR Unknown option or number of arguments for CONFIG SET - '" + name +
-                         "'");
+      return target.fail(
+          str_format("ERR Unknown option or number of arguments for CONFIG SET - '{}'", name));
     }
     const bool is_duplicate =
         std::ranges::find(settings, setting, &SettingValue::setting) != settings.end();

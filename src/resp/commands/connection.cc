@@ -5,6 +5,7 @@
 #include <optional>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/when_all.h"
 #include "resp/client/reply_target.h"
@@ -122,15 +123,14 @@ void start_auth(Client& client, Arguments arguments, ReplyTicket ticket) {
 // `subject`, such as "Client names".
 std::string name_error(const std::string& subject, std::string_view name) {
   if (name.size() > limits::kRespNameBytesMax) {
-    return "ERR " + subject + " cannot be longer than " +
-           std::to_string(limits::kRespNameBytesMax) + " bytes.";
+    return str_format("ERR {} cannot be longer than {} bytes.", subject, limits::kRespNameBytesMax);
   }
   const bool is_printable =
       std::all_of(name.begin(), name.end(), [](char c) { return c >= '!' && c <= '~'; });
   if (is_printable) {
     return "";
   }
-  return "ERR " + subject + " cannot contain spaces, newlines or special characters.";
+  return str_format("ERR {} cannot contain spaces, newlines or special characters.", subject);
 }
 
 constexpr char kClientNameErrorSubject[] = "Client names";
@@ -168,7 +168,7 @@ std::string parse_hello(Arguments arguments, HelloArguments& hello) {
       }
       hello.name = arguments[at];
     } else {
-      return "ERR Syntax error in HELLO option '" + std::string(arguments[at]) + "'";
+      return str_format("ERR Syntax error in HELLO option '{}'", arguments[at]);
     }
   }
   return {};
@@ -263,7 +263,7 @@ void run_client_setname(Client& client, Arguments arguments, ReplyWriter& reply)
 void run_client_setinfo(Client& client, Arguments arguments, ReplyWriter& reply) {
   const bool is_name = equals_ignore_case(arguments[2], "lib-name");
   if (!is_name && !equals_ignore_case(arguments[2], "lib-ver")) {
-    reply.error("ERR Unrecognized option '" + std::string(arguments[2]) + "'");
+    reply.error(str_format("ERR Unrecognized option '{}'", arguments[2]));
   } else if (const std::string error = name_error(lower_case(arguments[2]), arguments[3]);
              !error.empty()) {
     reply.error(error);
@@ -388,26 +388,27 @@ std::string client_info_line(Connection& connection, Instant now, uint64_t id_of
   };
   const ClientTrackingState* const tracker = client.context().tracking.find(connection.id());
   const Transaction& transaction = client.transaction();
-  return "id=" + std::to_string(id_offset + connection.id()) + field("addr", connection.peer()) +
-         field("laddr", local_address(connection)) + field("name", client.attributes.name) +
-         number("age", seconds(connection.connected_at())) +
-         number("idle", seconds(connection.last_active_at())) +
-         field("flags", client_flags(client)) + number("db", client.login().db()) +
-         subscriptions("sub", redis::SubscriptionKind::kChannel) +
-         subscriptions("psub", redis::SubscriptionKind::kPattern) +
-         subscriptions("ssub", redis::SubscriptionKind::kShard) +
-         (transaction.is_open() ? number("multi", transaction.queued_count()) : " multi=-1") +
-         number("watch", transaction.watched_count()) + number("qbuf", connection.input_bytes()) +
-         number("qbuf-free", connection.input_free_bytes()) + " argv-mem=0 multi-mem=0" +
-         number("obl", connection.output_bytes()) + " oll=0" +
-         number("omem", connection.output_memory_bytes()) +
-         number("tot-mem", connection.input_bytes() + connection.output_memory_bytes()) +
-         " events=r" + number("tot-cmds", client.command_count()) +
-         field("cmd", client.last_command()) + field("user", user_of(connection)) +
-         (tracker == nullptr ? " redir=-1" : number("redir", tracker->options().redirect)) +
-         field("resp", std::to_string(connection.protocol())) +
-         field("lib-name", client.attributes.library_name) +
-         field("lib-ver", client.attributes.library_version) + "\n";
+  return str_format(
+      "id={}{}{}{}{}{}{}{}{}{}{}{}{}{}{} argv-mem=0 multi-mem=0{} oll=0{}{} "
+      "events=r{}{}{}{}{}{}{}\n",
+      id_offset + connection.id(), field("addr", connection.peer()),
+      field("laddr", local_address(connection)), field("name", client.attributes.name),
+      number("age", seconds(connection.connected_at())),
+      number("idle", seconds(connection.last_active_at())), field("flags", client_flags(client)),
+      number("db", client.login().db()), subscriptions("sub", redis::SubscriptionKind::kChannel),
+      subscriptions("psub", redis::SubscriptionKind::kPattern),
+      subscriptions("ssub", redis::SubscriptionKind::kShard),
+      transaction.is_open() ? number("multi", transaction.queued_count()) : " multi=-1",
+      number("watch", transaction.watched_count()), number("qbuf", connection.input_bytes()),
+      number("qbuf-free", connection.input_free_bytes()), number("obl", connection.output_bytes()),
+      number("omem", connection.output_memory_bytes()),
+      number("tot-mem", connection.input_bytes() + connection.output_memory_bytes()),
+      number("tot-cmds", client.command_count()), field("cmd", client.last_command()),
+      field("user", user_of(connection)),
+      tracker == nullptr ? " redir=-1" : number("redir", tracker->options().redirect),
+      field("resp", std::to_string(connection.protocol())),
+      field("lib-name", client.attributes.library_name),
+      field("lib-ver", client.attributes.library_version));
 }
 
 bool is_known_type(std::string_view type) {
@@ -468,7 +469,7 @@ std::string parse_filter(Context& context, Arguments words, KillFilter& filter) 
       filter.laddr = value;
     } else if (equals_ignore_case(words[at], "type")) {
       if (!is_known_type(value)) {
-        return "ERR Unknown client type '" + std::string(value) + "'";
+        return str_format("ERR Unknown client type '{}'", value);
       }
       filter.type = value;
     } else if (equals_ignore_case(words[at], "user")) {
@@ -529,7 +530,7 @@ std::string parse_kill_or_unblock(Context& context, Arguments arguments, KillFil
   // up, so an unknown user just matches no connection.
   if (error.empty() && context.authenticator == nullptr &&
       filter.user.value_or("default") != "default") {
-    return "ERR No such user '" + std::string(*filter.user) + "'";
+    return str_format("ERR No such user '{}'", *filter.user);
   }
   return error;
 }
@@ -638,7 +639,7 @@ struct ClientListRequest {
       if (is_known_type(*type)) {
         return "";
       }
-      return "ERR Unknown client type '" + *type + "'";
+      return str_format("ERR Unknown client type '{}'", *type);
     }
     if (arguments.size() > 3 && equals_ignore_case(arguments[2], "id")) {
       for (const std::string_view word : arguments.subspan(3)) {
@@ -681,7 +682,7 @@ void start_client_list(Client& client, Arguments arguments, ReplyTicket ticket) 
   if (client.login().is_admin()) {
     client.audit("client|list", "requested");
   } else {
-    list.user_filter = " user=" + client.caller()->name() + " ";
+    list.user_filter = str_format(" user={} ", client.caller()->name());
   }
   for (const std::shared_ptr<Connection>& connection : context.server.all_connections()) {
     if (list.ids.empty() || std::ranges::binary_search(list.ids, connection->id())) {

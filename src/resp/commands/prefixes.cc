@@ -3,6 +3,7 @@
 // consistency level). Each sets its option, and then runs the command in its remaining arguments.
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "redis/messages.h"
 #include "resp/client/client.h"
@@ -51,8 +52,7 @@ Session::AcceptResult run_once(Client& client, Arguments arguments) {
     command = command.subspan(2);
   }
   if (id.empty() || id.size() > kOnceIdBytesMax) {
-    return client.refuse("ERR the id of ONCE must have 1 to " + std::to_string(kOnceIdBytesMax) +
-                         " bytes");
+    return client.refuse(str_format("ERR the id of ONCE must have 1 to {} bytes", kOnceIdBytesMax));
   }
   std::string error;
   const CommandTable::Entry* const entry = client.find(command, error);

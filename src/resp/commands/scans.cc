@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/glob.h"
 #include "base/limits.h"
 #include "base/when_all.h"
@@ -325,8 +326,9 @@ class KeysReply {
       }
     }
     if (keys_.size() > bytes_max) {
-      error_ = "TOOLARGE the response would have more than " + std::to_string(bytes_max >> 20) +
-               " MiB; read the keys in pages with SCAN";
+      error_ = str_format(
+          "TOOLARGE the response would have more than {} MiB; read the keys in pages with SCAN",
+          bytes_max >> 20);
     } else if (keys_.size() > limits::kRedisReplyBytesMax) {
       keys_.reserve(bytes_max + 2 * limits::kScanBytesMax);  // so that it is not copied again
       if (!large_replies_->reserve(id_, keys_.size())) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "resp/commands/txn_argument_parser.h"
 
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::resp {
@@ -109,7 +110,7 @@ std::string TxnArgumentParser::read_command(Arguments words, size_t& at) {
     return error;
   }
   if ((command->flags & (kInternal | kAllKeys | kRunsInEveryGroup | kSelectsDb)) != 0) {
-    return "ERR '" + lower_case(arguments[0]) + "' is not allowed in a transaction";
+    return str_format("ERR '{}' is not allowed in a transaction", lower_case(arguments[0]));
   }
   redis::append_command(arguments,
                         equals_ignore_case(words[at], "then") ? then_commands_ : else_commands_);

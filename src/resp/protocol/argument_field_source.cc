@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <string>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 
@@ -104,7 +105,7 @@ void ArgumentFieldSource::parse_options(Arguments arguments) {
     }
     const bool is_repeatable = field->type == FieldType::kPairs || field->type == FieldType::kList;
     if (!is_repeatable && find({.name = field->name}) != nullptr) {
-      return record_error(syntax_error(", " + std::string(keyword_of(*field)) + " is given twice"));
+      return record_error(syntax_error(str_format(", {} is given twice", keyword_of(*field))));
     }
     const bool is_valueless_flag = field->type == FieldType::kFlag && !field->is_optional;
     uint64_t value_count = 1;

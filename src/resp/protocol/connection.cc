@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "resp/protocol/shared.h"
 
@@ -109,9 +110,9 @@ void Connection::refuse_oversized() {
   if (skip_ == ReplySkip::kNext) {
     skip_ = ReplySkip::kCurrent;
   }
-  const std::string error = "TOOLARGE a command must have at most " +
-                            std::to_string(shared_->options.request_bytes_max) + " bytes and " +
-                            std::to_string(limits::kRespArgumentsMax) + " arguments";
+  const std::string error =
+      str_format("TOOLARGE a command must have at most {} bytes and {} arguments",
+                 shared_->options.request_bytes_max, limits::kRespArgumentsMax);
   session_->on_oversized_command(error);
   reply_in_order(nullptr, [&error](ReplyWriter& reply) { reply.error(error); });
   end_command();

@@ -6,6 +6,7 @@
 #include <cstring>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::resp {
@@ -325,7 +326,7 @@ Parser::Outcome Parser::read_bulk(std::string_view input) {
     }
     if (position_ + static_cast<size_t>(bulk_length_) + 2 > limits_.request_bytes) {
       if (!limits_.is_authenticated) {
-        return fail("the request is over " + std::to_string(limits_.request_bytes) + " bytes");
+        return fail(str_format("the request is over {} bytes", limits_.request_bytes));
       }
       is_skipping_ = true;
       return Outcome::kCommand;

@@ -2,6 +2,7 @@
 // CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO.
 #include <algorithm>
 
+#include "base/format.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
 #include "resp/pubsub/tracking.h"
@@ -92,7 +93,7 @@ std::string check_modes(const TrackingArguments& parsed, const ClientTrackingSta
 // Adds prefixes to the options. Returns an error text, or an empty string.
 std::string add_prefixes(Arguments added, ClientTrackingState::Options& options) {
   if (added.size() + options.prefixes.size() > kPrefixesMax) {
-    return "TOOLARGE a client may track at most " + std::to_string(kPrefixesMax) + " prefixes";
+    return str_format("TOOLARGE a client may track at most {} prefixes", kPrefixesMax);
   }
   for (size_t at = 0; at < added.size(); ++at) {
     const std::string_view prefix = added[at];
@@ -103,8 +104,10 @@ std::string add_prefixes(Arguments added, ClientTrackingState::Options& options)
       return prefix.starts_with(other) || other.starts_with(prefix);
     };
     const auto error = [prefix](std::string_view kind, std::string_view other) {
-      return "ERR Prefix '" + std::string(prefix) + "' overlaps with " + std::string(kind) +
-             " prefix '" + std::string(other) + "'. Prefixes for a single client must not overlap.";
+      return str_format(
+          "ERR Prefix '{}' overlaps with {} prefix '{}'. Prefixes for a single client must not "
+          "overlap.",
+          prefix, kind, other);
     };
     if (const auto existing = std::ranges::find_if(options.prefixes, overlaps);
         existing != options.prefixes.end()) {
@@ -127,9 +130,10 @@ std::string add_prefixes(Arguments added, ClientTrackingState::Options& options)
 // an empty string.
 std::string resolve_redirect(Client& client, int64_t id, ClientTrackingState::Options& options) {
   if (const NodeId node = localize_client_id(client.context(), id); !node.none()) {
-    return "ERR that client is connected to node " + std::to_string(node.value()) +
-           ", and invalidations cannot be redirected to another node or process; use RESP3 "
-           "(HELLO 3) without REDIRECT";
+    return str_format(
+        "ERR that client is connected to node {}, and invalidations cannot be redirected to "
+        "another node or process; use RESP3 (HELLO 3) without REDIRECT",
+        node);
   }
   const auto user_name_of = [](Client& it) {
     return it.caller() == nullptr ? "" : it.caller()->name();

@@ -16,6 +16,7 @@
 #include <map>
 #include <utility>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "server/access/secrets.h"
 
@@ -37,7 +38,7 @@ constexpr uint64_t kDenialShareDivisor = 4;
 constexpr std::string_view kRotatedFileSuffix = ".log";
 
 Status file_error(const std::string& path) {
-  return {Code::kUnavailable, path + ": " + std::strerror(errno)};
+  return {Code::kUnavailable, str_format("{}: {}", path, std::strerror(errno))};
 }
 
 // Names and paths are untrusted, so they are truncated, and escaped unless they are valid UTF-8.
@@ -151,19 +152,18 @@ uint64_t audit_file_bytes(const std::string& path) {
 }
 
 std::string removal_action(uint64_t last_line) {
-  return "remove lines up to " + std::to_string(last_line);
+  return str_format("remove lines up to {}", last_line);
 }
 
 Status chain_error(uint64_t number, const std::string& reason) {
   return Status(Code::kCorrupted,
-                "line " + std::to_string(number) + " " + reason + ": the log was tampered with");
+                str_format("line {} {}: the log was tampered with", number, reason));
 }
 
 Status missing_lines_error(uint64_t first_line_number, uint64_t last_line_number) {
-  std::string lines = "line " + std::to_string(first_line_number) + " is";
+  std::string lines = str_format("line {} is", first_line_number);
   if (last_line_number > first_line_number) {
-    lines = "lines " + std::to_string(first_line_number) + " to " +
-            std::to_string(last_line_number) + " are";
+    lines = str_format("lines {} to {} are", first_line_number, last_line_number);
   }
   return Status(Code::kCorrupted,
                 lines + " missing: the log was tampered with, or not all of its files were given");
@@ -247,7 +247,7 @@ void AuditLog::log_counts() {
   for (const auto& [fields, count] : std::exchange(repeats_, {})) {
     if (count > 0) {
       changes_.append(
-          {fields[0], fields[1], fields[2], fields[3] + ", " + std::to_string(count) + " more"});
+          {fields[0], fields[1], fields[2], str_format("{}, {} more", fields[3], count)});
     }
   }
   changes_.log_dropped();
@@ -345,7 +345,7 @@ void AuditChain::write_line(const AuditEvent& event) {
 void AuditChain::rotate() {
   make_durable();
   const std::string path = path_of("");
-  const std::string rotated_path = path_of("-" + std::to_string(next_line_ - 1));
+  const std::string rotated_path = path_of(str_format("-{}", next_line_ - 1));
   if (::rename(path.c_str(), rotated_path.c_str()) != 0) {
     return;  // keep writing to the old file
   }
@@ -398,7 +398,7 @@ void AuditChain::sync_directory() {
 void AuditChain::log_dropped() {
   if (dropped_ > 0) {
     const uint64_t count = std::exchange(dropped_, 0);
-    const std::string action = std::to_string(count) + " more events were not logged";
+    const std::string action = str_format("{} more events were not logged", count);
     append({.caller = "", .peer = "", .action = action, .outcome = "flood"});
     dropped_ = failed_ ? count : 0;
   }
@@ -439,7 +439,7 @@ std::vector<std::string> audit_files(const std::string& directory, std::string_v
     const bool is_newest = file == std::string(name).append(kRotatedFileSuffix);
     const uint64_t number = is_newest ? UINT64_MAX : log_file_number(file, name);
     if (number != 0) {
-      found[number] = directory + "/" + file;
+      found[number] = str_format("{}/{}", directory, file);
     }
   }
   std::vector<std::string> files;
@@ -474,7 +474,7 @@ Status AuditLogVerifier::add_line(std::string_view raw_line) {
   }
   const uint64_t expected = first_line_number_ == 0 ? number : last_line_number_ + 1;
   if (number < expected) {
-    return chain_error(number, "comes after line " + std::to_string(last_line_number_));
+    return chain_error(number, str_format("comes after line {}", last_line_number_));
   }
   if (number > expected) {
     return missing_lines_error(expected, number - 1);
@@ -530,10 +530,11 @@ Status AuditLogVerifier::finish() const {
     return missing_lines_error(1, first_line_number_ - 1);
   }
   if (!known_hashes_.required.empty() && !found_required_hash_) {
-    return Status(Code::kCorrupted,
-                  "no line has the chain hash " + known_hashes_.required +
-                      ": the log was truncated before that line" +
-                      (first_line_number_ > 1 ? ", or the line was in an older file" : ""));
+    return Status(
+        Code::kCorrupted,
+        str_format("no line has the chain hash {}: the log was truncated before that line{}",
+                   known_hashes_.required,
+                   first_line_number_ > 1 ? ", or the line was in an older file" : ""));
   }
   return Status::success();
 }

@@ -5,6 +5,8 @@
 
 #include <utility>
 
+#include "base/format.h"
+
 namespace quorate::server {
 namespace {
 
@@ -44,8 +46,8 @@ std::string CertificateWatch::fingerprint() const {
   for (const std::string& path : paths_) {
     struct stat file{};
     if (::stat(path.c_str(), &file) == 0) {
-      text += std::to_string(file.st_ino) + " " + std::to_string(file.st_size) + " " +
-              std::to_string(file.st_ctim.tv_sec) + " " + std::to_string(file.st_ctim.tv_nsec);
+      text += str_format("{} {} {} {}", file.st_ino, file.st_size, file.st_ctim.tv_sec,
+                         file.st_ctim.tv_nsec);
     }
     text += '\n';
   }

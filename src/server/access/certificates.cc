@@ -18,6 +18,8 @@
 #include <ctime>
 #include <memory>
 
+#include "base/format.h"
+
 namespace quorate::server {
 namespace {
 
@@ -39,12 +41,12 @@ Status openssl_error(const std::string& what) {
     ERR_error_string_n(code, text, sizeof text);
   }
   ERR_clear_error();
-  return {Code::kInternal, what + ": " + text};
+  return {Code::kInternal, str_format("{}: {}", what, text)};
 }
 
 Status creation_error(const std::string& path) {
   return {errno == EEXIST ? Code::kAlreadyExists : Code::kUnavailable,
-          path + ": " + std::strerror(errno)};
+          str_format("{}: {}", path, std::strerror(errno))};
 }
 
 bool path_exists(const std::string& path) { return ::access(path.c_str(), F_OK) == 0; }
@@ -144,8 +146,11 @@ Status check_no_node_impersonation(const std::string& name, const CertificateSpe
                        name.find_first_not_of("0123456789", kPrefix.size()) == name.npos;
   const std::string stem = request.file.substr(request.file.rfind('/') + 1);
   if (is_node && ::strcasecmp(name.c_str(), stem.c_str()) != 0) {
-    return {Code::kInvalidArgument, "the certificate " + stem + " must not name '" + name +
-                                        "', because its owner could then pose as that node"};
+    return {
+        Code::kInvalidArgument,
+        str_format(
+            "the certificate {} must not name '{}', because its owner could then pose as that node",
+            stem, name)};
   }
   return Status::success();
 }
@@ -191,7 +196,7 @@ Status check_host(const std::string& host) {
     return Status::success();
   }
   return {Code::kInvalidArgument,
-          "'" + host + "' is not a valid host name or IP address without a port"};
+          str_format("'{}' is not a valid host name or IP address without a port", host)};
 }
 
 Status ensure_authority(const std::string& directory) {
@@ -227,7 +232,7 @@ Status make_certificate(const std::string& directory, const CertificateSpec& req
     RETURN_IF_ERROR(check_no_node_impersonation(host, request));
   }
   RETURN_IF_ERROR(check_no_node_impersonation(request.name, request));
-  const std::string stem = directory + "/" + request.file;
+  const std::string stem = str_format("{}/{}", directory, request.file);
   if (path_exists(stem + ".pem")) {
     return {Code::kAlreadyExists, stem + ".pem exists: remove it first, if you want a new one"};
   }
@@ -270,7 +275,7 @@ Result<std::string> describe_certificate(const std::string& file) {
   char expiry_date[16];
   std::strftime(expiry_date, sizeof expiry_date, "%Y-%m-%d", &end);
   const std::string hosts = hosts_of(certificate->get());
-  return std::string(name) + "  " + (hosts.empty() ? "" : hosts + "  ") + "until " + expiry_date;
+  return str_format("{}  {}until {}", name, hosts.empty() ? "" : hosts + "  ", expiry_date);
 }
 
 Result<bool> is_valid_for(const std::string& file, const std::string& host) {

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "server/access/principal_admin.h"
 #include "server/access/secrets.h"
 #include "state/registry.h"
@@ -401,8 +402,8 @@ void NodeAuthenticator::finish_password_check(const Result<CallerRef>& result) {
 }
 
 std::string NodeAuthenticator::fingerprint_of(const listener::Credentials& credentials) const {
-  return sha256(salt_ + std::to_string(credentials.user.size()) + ":" + credentials.user +
-                credentials.secret);
+  return sha256(str_format("{}{}:{}{}", salt_, credentials.user.size(), credentials.user,
+                           credentials.secret));
 }
 
 }  // namespace quorate::server

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::server {
@@ -90,8 +91,8 @@ Result<std::string> hash_password(std::string_view password) {
   if (hash.empty()) {
     return Status(Code::kInternal, "a password could not be hashed");
   }
-  return "scrypt$" + std::to_string(cost.log2_n) + "$" + std::to_string(cost.r) + "$" +
-         std::to_string(cost.p) + "$" + base64_encode(salt) + "$" + base64_encode(hash);
+  return str_format("scrypt${}${}${}${}${}", cost.log2_n, cost.r, cost.p, base64_encode(salt),
+                    base64_encode(hash));
 }
 
 bool password_matches(std::string_view password, std::string_view hash) {

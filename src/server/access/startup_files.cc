@@ -7,6 +7,7 @@
 #include <filesystem>
 #include <fstream>
 
+#include "base/format.h"
 #include "listener/listener.h"
 #include "os/link.h"
 #include "server/access/certificates.h"
@@ -24,7 +25,7 @@ Result<std::string> read_root_token(const std::string& path) {
     return std::string();
   }
   const auto make_error = [&path](const std::string& what) {
-    return Status(Code::kInvalidArgument, "access.root_token_file: " + path + " " + what);
+    return Status(Code::kInvalidArgument, str_format("access.root_token_file: {} {}", path, what));
   };
   std::ifstream file(path);
   struct stat file_stat{};
@@ -56,7 +57,7 @@ Status check_directory(const std::string& data_directory) {
     path = path.parent_path();
   }
   const auto make_error = [&](const std::string& what) {
-    return Status(Code::kInvalidArgument, "data: " + path.string() + " " + what);
+    return Status(Code::kInvalidArgument, str_format("data: {} {}", path.string(), what));
   };
   if (!std::filesystem::is_directory(path, error)) {
     return make_error("is not a directory");
@@ -76,8 +77,8 @@ Status check_peers_accept_certificate(const StartupFiles& files) {
     status = os::check_own_certificate(**context, files.node);
   }
   if (!status.ok()) {
-    return status.with_message("other nodes refuse the certificate " + files.certificate +
-                               ", because " + status.message());
+    return status.with_message(str_format("other nodes refuse the certificate {}, because {}",
+                                          files.certificate, status.message()));
   }
   return status;
 }

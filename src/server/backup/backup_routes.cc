@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "http/routes.h"
 #include "server/backup/backups.h"
 
@@ -27,8 +28,7 @@ Result<uint64_t> number_parameter(const Request& request, std::string_view name,
                                   uint64_t max = INT64_MAX) {
   const Result<uint64_t> number = http::parse_number(request.query_value(name).value_or("0"), name);
   if (number.ok() && *number > max) {
-    return http::invalid_argument_error("'" + std::string(name) + "' must be at most " +
-                                        std::to_string(max));
+    return http::invalid_argument_error(str_format("'{}' must be at most {}", name, max));
   }
   return number;
 }
@@ -49,8 +49,7 @@ Result<Backups::Cutoffs> cutoffs_parameter(const Backups& backups, const Request
           "'before' needs one command for each halted group, such as 1-57-0");
     }
     if (command->group.value() > backups.node().groups()) {
-      return http::invalid_argument_error("there is no group " +
-                                          std::to_string(command->group.value()));
+      return http::invalid_argument_error(str_format("there is no group {}", command->group));
     }
   }
   return cutoffs;

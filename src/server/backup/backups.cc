@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/when_all.h"
 #include "server/console/sample.h"
 #include "server/monitors/quorum_risks.h"
@@ -92,7 +93,7 @@ Result<std::string> payload_without_skipped(const raft::Entry& entry,
   return kept.build();
 }
 
-std::string group_name(GroupId group) { return "group " + std::to_string(group.value()); }
+std::string group_name(GroupId group) { return str_format("group {}", group); }
 
 // Returns the command at which the replica is halted, if it is. If the format level of an entry is
 // too high, that is the first command of the entry.
@@ -109,7 +110,8 @@ std::optional<node::CommandId> halted_command(node::Group& group) {
 Result<std::string> read_emptiness(const Backups::ReadRequest& read, node::Group& group) {
   if (!group.state().is_usable() || group.state().has_paused_command() ||
       group.applied() < read.through) {
-    return Status(Code::kUnavailable, "the replica of " + group_name(read.group) + " is not ready");
+    return Status(Code::kUnavailable,
+                  str_format("the replica of {} is not ready", group_name(read.group)));
   }
   bool is_empty = true;
   for (uint8_t number = 1; number < state::kServicesMax; ++number) {
@@ -124,28 +126,32 @@ Result<std::string> read_emptiness(const Backups::ReadRequest& read, node::Group
 // A backup must not end earlier than necessary, because the commands that it leaves out may have
 // been acknowledged. Fails if the replica on `node` gets further than `cutoff`, or may yet do so.
 Status check_cannot_pass_cutoff(const node::CommandId& cutoff, node::Group& group, NodeId node) {
-  const std::string name = "node " + std::to_string(node.value());
+  const std::string name = str_format("node {}", node);
   const std::optional<node::CommandId> suspect = group.crash_guard().suspect_command();
   if (suspect > cutoff && suspect == halted_command(group)) {
     return Status(Code::kPreconditionFailed,
-                  name + " has halted at the later command " + suspect->text() +
-                      "; use that number, or the backup would lack more writes than necessary");
+                  str_format("{} has halted at the later command {}; use that number, or the "
+                             "backup would lack more writes than necessary",
+                             name, suspect->text()));
   }
   if (const NodeId leader = group.raft().leader();
       group.applied() >= cutoff.index || !leader.none()) {
-    return Status(Code::kPreconditionFailed,
-                  group_name(cutoff.group) + " is not halted at command " + cutoff.text() + ": " +
-                      (leader.none() ? name + " has applied it" : "it still has a leader"));
+    return Status(
+        Code::kPreconditionFailed,
+        str_format("{} is not halted at command {}: {}", group_name(cutoff.group), cutoff.text(),
+                   leader.none() ? name + " has applied it" : "it still has a leader"));
   }
   if (const auto& skip = group.crash_guard().awaited_skip(); skip.has_value() && skip != suspect) {
     return Status(Code::kPreconditionFailed,
-                  name + " is halted only by the file " + node::SkippedCommand::file_name(*skip) +
-                      "; unless a node has a skipped- file, delete it and restart the node");
+                  str_format("{} is halted only by the file {}; unless a node has a skipped- file, "
+                             "delete it and restart the node",
+                             name, node::SkippedCommand::file_name(*skip)));
   }
   if (!group.state().is_halted() && (suspect > cutoff || group.applied() < group.log().commit())) {
-    return Status(Code::kUnavailable, name + " is still replaying the log of " +
-                                          group_name(cutoff.group) +
-                                          "; if it makes no progress, stop it");
+    return Status(
+        Code::kUnavailable,
+        str_format("{} is still replaying the log of {}; if it makes no progress, stop it", name,
+                   group_name(cutoff.group)));
   }
   return Status::success();
 }
@@ -187,9 +193,10 @@ void Backups::find_position(bool is_survivor, const Cutoffs& cutoffs,
   for (uint32_t number = 0; number < position.indexes.size(); ++number) {
     node::Group* const group = deps_.node.group(GroupId(number));
     if (group == nullptr || group->raft().last_index().none()) {
-      return done(Status(Code::kNotFound, "this node has no data of " +
-                                              group_name(GroupId(number)) +
-                                              ", so it cannot back up the cluster alone"));
+      return done(
+          Status(Code::kNotFound,
+                 str_format("this node has no data of {}, so it cannot back up the cluster alone",
+                            group_name(GroupId(number)))));
     }
     position.indexes[number] = group->raft().last_index();
     if (const auto cutoff = cutoffs.find(group->id()); cutoff != cutoffs.end()) {
@@ -328,8 +335,8 @@ std::vector<NodeId> Backups::replicas_of(GroupId group) const {
 void Backups::read_from_replicas(const ReadRequest& read, std::vector<NodeId> nodes, Status failure,
                                  ResponseCallback done) {
   if (nodes.empty()) {
-    return done(failure.ok() ? Status(Code::kUnavailable,
-                                      "no replica of " + group_name(read.group) + " responds")
+    return done(failure.ok() ? Status(Code::kUnavailable, str_format("no replica of {} responds",
+                                                                     group_name(read.group)))
                              : failure);
   }
   const NodeId node = nodes.front();
@@ -355,8 +362,7 @@ void Backups::read_from_replicas(const ReadRequest& read, std::vector<NodeId> no
         if (request_status.ok()) {
           status = state::decode_status(reader);
         } else {
-          status = Status(Code::kUnavailable,
-                          "node " + std::to_string(node.value()) + " does not respond");
+          status = Status(Code::kUnavailable, str_format("node {} does not respond", node));
         }
         if (status.ok()) {
           on_result(std::string(reader.rest()));
@@ -422,9 +428,10 @@ Result<std::string> Backups::read_local(const ReadRequest& read) {
   }
   if (backup == backups_.end() || !backup->second.snapshots.contains(read.group) ||
       backup->second.snapshots[read.group].file == nullptr) {
-    return Status(Code::kNotFound, "node " + std::to_string(deps_.node.id().value()) +
-                                       " no longer has the snapshots of this backup, because it "
-                                       "was restarted or the backup stalled; run a new backup");
+    return Status(Code::kNotFound,
+                  str_format("node {} no longer has the snapshots of this backup, because it was "
+                             "restarted or the backup stalled; run a new backup",
+                             deps_.node.id()));
   }
   Snapshot& snapshot = backup->second.snapshots[read.group];
   snapshot.needs_log = false;
@@ -434,18 +441,19 @@ Result<std::string> Backups::read_local(const ReadRequest& read) {
 Result<std::string> Backups::open_snapshot(const ReadRequest& read, node::Group& group) {
   const bool is_halted = read.cutoff.has_value();
   if (is_halted && halted_command(group) != read.cutoff) {
-    return Status(Code::kPreconditionFailed, group_name(read.group) + " is not halted at command " +
-                                                 read.cutoff->text() +
-                                                 "; 'quorate cluster status' shows the number");
+    return Status(
+        Code::kPreconditionFailed,
+        str_format("{} is not halted at command {}; 'quorate cluster status' shows the number",
+                   group_name(read.group), read.cutoff->text()));
   }
   if (!read.is_survivor && !is_halted &&
       (!group.state().is_usable() || group.raft().is_suspect() || group.raft().leader().none())) {
-    return Status(Code::kUnavailable, "the replica of " + group_name(read.group) + " is not ready");
+    return Status(Code::kUnavailable,
+                  str_format("the replica of {} is not ready", group_name(read.group)));
   }
   if (!read.is_survivor && !is_halted &&
       deps_.node.flush_age() >= node::FlushWaitQueue::kHungFlushTimeout) {  // no snapshot would end
-    return Status(Code::kUnavailable,
-                  "the disk of node " + std::to_string(deps_.node.id().value()) + " hangs");
+    return Status(Code::kUnavailable, str_format("the disk of node {} hangs", deps_.node.id()));
   }
   if (!backups_.contains(read.backup_id) && backups_.size() == kBackupsMax) {
     backups_.erase(std::ranges::min_element(
@@ -537,7 +545,7 @@ Result<std::string> Backups::read_log(const ReadRequest& read, node::Group& grou
   const Index end = readable_end(read, group);
   const Index compacted = deps_.node.storage().wal().compacted(read.group);
   const std::string entry_name =
-      "entry " + std::to_string(after.value() + 1) + " of " + group_name(read.group);
+      str_format("entry {} of {}", after.value() + 1, group_name(read.group));
   if (after < compacted) {
     return Status(Code::kPreconditionFailed, "the cluster no longer has " + entry_name);
   }
@@ -795,9 +803,10 @@ bool Backups::has_archive() const {
 void Backups::add_warnings(std::vector<std::string>& warnings) const {
   if (has_missing_archive_ && archives_.empty()) {
     warnings.push_back(
-        "This cluster was restored from one with an archive, but has none, so point-in-time "
-        "recovery is off. Start the archiver with a new directory, or run 'quorate backup forget " +
-        std::string(kMissingArchive) + "'.");
+        str_format("This cluster was restored from one with an archive, but has none, so "
+                   "point-in-time recovery is off. Start the archiver with a new directory, or run "
+                   "'quorate backup forget {}'.",
+                   kMissingArchive));
   }
   // A node with a full disk drops log that a running archiver has copied but not yet reported.
   const bool is_disk_low = deps_.node.peers().report_of(deps_.node.id()).is_short_of_disk;
@@ -810,11 +819,10 @@ void Backups::add_warnings(std::vector<std::string>& warnings) const {
           archive.position.indexes[number] < deps_.node.storage().wal().compacted(GroupId(number));
     }
     if ((has_gap && !is_disk_low) || lag_millis >= kArchiveLagWarnThreshold.millis()) {
-      warnings.push_back(
-          "The archive " + name + " is " + std::to_string(lag_millis / 1'000) +
-          " s behind, and this node " + (has_gap ? "no longer has all the log" : "keeps the log") +
-          " that the archive lacks. Start the archiver, or run 'quorate backup forget " + name +
-          "'.");
+      warnings.push_back(str_format(
+          "The archive {} is {} s behind, and this node {} that the archive lacks. Start the "
+          "archiver, or run 'quorate backup forget {}'.",
+          name, lag_millis / 1'000, has_gap ? "no longer has all the log" : "keeps the log", name));
     }
   }
   add_log_keeper_warnings(warnings);
@@ -837,12 +845,10 @@ void Backups::add_log_keeper_warnings(std::vector<std::string>& warnings) const 
                                 return each.second.position.timestamp;
                               })->first;
   for (const auto& [node, groups] : groups_by_keeper) {
-    warnings.push_back("The removal of node " + std::to_string(node.value()) + " from " +
-                       (groups.size() == 1 ? "group " : "groups ") + format_groups(groups) +
-                       " waits until the archive " + oldest +
-                       " has copied the node's log. Start the archiver, or end the wait with "
-                       "'quorate backup forget " +
-                       oldest + "'.");
+    warnings.push_back(str_format(
+        "The removal of node {} from {}{} waits until the archive {} has copied the node's log. "
+        "Start the archiver, or end the wait with 'quorate backup forget {}'.",
+        node, groups.size() == 1 ? "group " : "groups ", format_groups(groups), oldest, oldest));
   }
 }
 

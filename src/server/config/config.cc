@@ -8,6 +8,7 @@
 #include <set>
 #include <utility>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/status.h"
 #include "base/text.h"
@@ -40,9 +41,7 @@ class ConfigFileParser {
   // How much to skip after an error: the rest of the line, of the list, or of the section.
   enum class SkipExtent : uint8_t { kLine, kList, kSection };
 
-  [[nodiscard]] std::string origin() const {
-    return std::string(file_) + ":" + std::to_string(line_);
-  }
+  [[nodiscard]] std::string origin() const { return str_format("{}:{}", file_, line_); }
   [[nodiscard]] static Status syntax_error(std::string text) {
     return Status(Code::kInvalidArgument, std::move(text));
   }
@@ -131,7 +130,7 @@ class ConfigFileParser {
     if (name.empty() || section_.empty()) {
       name_ = name;
     } else {
-      name_ = section_ + "." + name;
+      name_ = str_format("{}.{}", section_, name);
     }
     if (name.empty() || !consume('=')) {
       return syntax_error("expected 'name = value' or '[section]'");
@@ -147,7 +146,7 @@ class ConfigFileParser {
         std::find_if(out_.settings.begin(), out_.settings.end(),
                      [this](const ParsedSetting& each) { return each.name == name_; });
     if (other != out_.settings.end()) {
-      return syntax_error("'" + name_ + "' was set at " + other->origin + " already");
+      return syntax_error(str_format("'{}' was set at {} already", name_, other->origin));
     }
     out_.settings.push_back(std::move(setting));
     return Status::success();
@@ -180,7 +179,7 @@ class ConfigFileParser {
       return syntax_error("the value is missing");
     }
     if (text != "true" && text != "false" && !is_number) {
-      return syntax_error("text needs quotes: \"" + text + "\"");
+      return syntax_error(str_format("text needs quotes: \"{}\"", text));
     }
     setting.values.push_back(text);
     return Status::success();
@@ -283,7 +282,7 @@ class SettingsCollector {
     if (!problems_.empty()) {
       problems_ += "\n";
     }
-    problems_ += origin + ": " + text;
+    problems_ += str_format("{}: {}", origin, text);
   }
 
   void add(ParsedSetting setting) {
@@ -294,14 +293,15 @@ class SettingsCollector {
         known_names.push_back(each.name);
       }
       const std::string suggestion(closest_match(setting.name, known_names));
-      add_problem(setting.origin,
-                  "there is no key '" + setting.name + "'" +
-                      (suggestion.empty() ? "" : "; did you mean '" + suggestion + "'?"));
+      add_problem(
+          setting.origin,
+          str_format("there is no key '{}'{}", setting.name,
+                     suggestion.empty() ? "" : str_format("; did you mean '{}'?", suggestion)));
       return;
     }
     if (setting.is_list != key->is_list) {
-      add_problem(setting.origin, "'" + setting.name + "' must " + (key->is_list ? "" : "not ") +
-                                      "be a list in brackets");
+      add_problem(setting.origin, str_format("'{}' must {}be a list in brackets", setting.name,
+                                             key->is_list ? "" : "not "));
       return;
     }
     settings_[setting.name] = std::move(setting);
@@ -352,7 +352,7 @@ class SettingsCollector {
       const bool is_unset = !key.is_list && setting.values[0].empty() && key.default_value.empty();
       if (const Status status = is_unset ? Status::success() : key.set(config, setting.values);
           !status.ok()) {
-        add_problem(setting.origin, "'" + setting.name + "' " + status.message());
+        add_problem(setting.origin, str_format("'{}' {}", setting.name, status.message()));
         invalid_.insert(setting.name);
       }
     }
@@ -377,8 +377,8 @@ class SettingsCollector {
       flags.push_back(flag_of(each.name));
     }
     const std::string suggestion(closest_match(flag, {flags.begin(), flags.end()}));
-    add_problem(flag,
-                "no such flag" + (suggestion.empty() ? "" : "; did you mean " + suggestion + "?"));
+    add_problem(flag, "no such flag" +
+                          (suggestion.empty() ? "" : str_format("; did you mean {}?", suggestion)));
   }
 
   std::map<std::string, ParsedSetting, std::less<>> settings_;
@@ -474,8 +474,8 @@ void check_addresses(const Config& config, SettingsCollector& collector) {
       return;
     }
     if (ports_overlap(left_address, 1, right_address)) {
-      collector.add_problem("config", std::string(left) + " and " + std::string(right) +
-                                          " are the same address: " + right_address.text());
+      collector.add_problem("config", str_format("{} and {} are the same address: {}", left, right,
+                                                 right_address.text()));
     } else if (right == "raft.listen" &&
                ports_overlap(right_address, config.processes, left_address)) {
       collector.add_problem("config", std::string(left) +
@@ -508,7 +508,7 @@ void check_processes(const Config& config, SettingsCollector& collector) {
     }
   };
   require(config.node < limits::kProcessNodeIdStride,
-          "node must be below " + std::to_string(limits::kProcessNodeIdStride));
+          str_format("node must be below {}", limits::kProcessNodeIdStride));
   require(config.http_listen.port != 0 && config.raft_listen.port != 0 &&
               config.resp_listen.value_or(config.http_listen).port != 0,
           "no port may be 0");
@@ -554,10 +554,10 @@ void find_tls_files(Config& config) {
   }
   const auto fill = [&config](std::string& file, const std::string& name) {
     if (file.empty()) {
-      file = config.tls_directory + "/" + name;
+      file = str_format("{}/{}", config.tls_directory, name);
     }
   };
-  const std::string node = "node-" + std::to_string(config.node);
+  const std::string node = str_format("node-{}", config.node);
   fill(config.tls_authority, "ca.pem");
   fill(config.tls_certificate, node + ".pem");
   fill(config.tls_key, node + ".key");
@@ -579,11 +579,10 @@ void fill_advertised_addresses(const std::string& host_name, Config& config,
     }
     advertise_address = std::move(default_address);
     if (!advertise_address.has_value()) {
-      collector.add_problem(
-          std::string(name) + ".advertise",
-          "must be set: " + std::string(name) + ".listen is " + listen.text() +
-              ", which other nodes cannot connect to, and cluster.nodes does not name this "
-              "node");
+      collector.add_problem(std::string(name) + ".advertise",
+                            str_format("must be set: {}.listen is {}, which other nodes cannot "
+                                       "connect to, and cluster.nodes does not name this node",
+                                       name, listen.text()));
     }
   };
   const bool has_own_entry = own_entry != config.cluster_nodes.end();
@@ -633,7 +632,7 @@ std::string format_setting(const ConfigKeySpec& key, const ParsedSetting& settin
       }
       text += quoted(value);
     }
-    return "[" + text + "]";
+    return str_format("[{}]", text);
   }
   const bool is_unquoted = key.type == "number" || key.type == "flag";
   if (is_unquoted && !setting.values[0].empty()) {
@@ -696,9 +695,10 @@ std::vector<std::string> config_warnings(const Config& config) {
   std::vector<std::string> warnings;
   const size_t initial_size = std::max<size_t>(config.cluster_nodes.size(), 1) * config.processes;
   if (config.cluster_join.empty() && config.processes > 1 && initial_size > config.cluster_groups) {
-    warnings.push_back("the cluster has " + std::to_string(initial_size) + " processes, but only " +
-                       std::to_string(config.cluster_groups) +
-                       " groups to lead: increase cluster.groups before the cluster first starts");
+    warnings.push_back(
+        str_format("the cluster has {} processes, but only {} groups to lead: increase "
+                   "cluster.groups before the cluster first starts",
+                   initial_size, config.cluster_groups));
   }
   const bool is_exposed = !config.http_listen.is_loopback() ||
                           (config.resp_listen.has_value() && !config.resp_listen->is_loopback());
@@ -711,10 +711,11 @@ std::vector<std::string> config_warnings(const Config& config) {
     return warnings;
   }
   if (!config.raft_listen.is_loopback()) {
-    warnings.push_back("access.control is on without TLS: anyone who reaches raft.listen (" +
-                       config.raft_listen.text() +
-                       ") can impersonate a node and do everything, without a password. Set "
-                       "tls.directory, or let only the other nodes reach that port");
+    warnings.push_back(
+        str_format("access.control is on without TLS: anyone who reaches raft.listen ({}) can "
+                   "impersonate a node and do everything, without a password. Set tls.directory, "
+                   "or let only the other nodes reach that port",
+                   config.raft_listen.text()));
   }
   if (is_exposed) {
     warnings.emplace_back(
@@ -746,18 +747,18 @@ std::vector<std::string> environment_warnings(const std::vector<std::string>& va
       continue;
     }
     if (const ConfigKeySpec* const key = first_key_in_section(variable)) {
-      warnings.push_back("the variable " + variable +
-                         " is ignored, because it names a whole section; use one variable for each "
-                         "setting, such as " +
-                         env_variable_of(key->name));
+      warnings.push_back(
+          str_format("the variable {} is ignored, because it names a whole section; use one "
+                     "variable for each setting, such as {}",
+                     variable, env_variable_of(key->name)));
       continue;
     }
     // Otherwise warn only about a name that resembles a setting. Other programs may set variables
     // with our prefix, as Kubernetes does for a service named quorate.
     const std::string_view match = closest_match(variable.substr(kEnvPrefix.size()), suffixes);
     if (!match.empty()) {
-      warnings.push_back("the variable " + variable + " is ignored; did you mean " +
-                         std::string(kEnvPrefix) + std::string(match) + "?");
+      warnings.push_back(str_format("the variable {} is ignored; did you mean {}{}?", variable,
+                                    kEnvPrefix, match));
     }
   }
   return warnings;
@@ -793,11 +794,12 @@ std::string config_table() {
   for (const ConfigKeySpec& key : config_keys()) {
     std::string& text = key.is_advanced() ? advanced : common;
     text.append("| `").append(key.name).append("` | ").append(key.type).append(" | ");
-    text.append(key.default_value.empty() ? "" : "`" + std::string(key.default_value) + "`")
+    text.append(key.default_value.empty() ? "" : str_format("`{}`", key.default_value))
         .append(" | ");
     text.append(key.help).append(" |\n");
   }
-  return common + "\n### Advanced settings\nFew installations need to change these.\n\n" + advanced;
+  return str_format("{}\n### Advanced settings\nFew installations need to change these.\n\n{}",
+                    common, advanced);
 }
 
 }  // namespace quorate::server

@@ -5,6 +5,7 @@
 #include <cctype>
 #include <charconv>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "server/config/config.h"
@@ -25,8 +26,7 @@ Result<uint64_t> read_count(std::string_view text, uint64_t min, uint64_t max) {
   const auto [end, error] = std::from_chars(digits.data(), digits.data() + digits.size(), value);
   if (digits.empty() || error != std::errc() || end != digits.data() + digits.size() ||
       value < min || value > max) {
-    return invalid_value("must be a whole number from " + std::to_string(min) + " to " +
-                         std::to_string(max));
+    return invalid_value(str_format("must be a whole number from {} to {}", min, max));
   }
   return value;
 }
@@ -59,7 +59,7 @@ Status set_size(Config& config, const SettingValues& values) {
   }
   constexpr uint64_t kMebibyte = uint64_t{1} << 20;
   if (*bytes < kMebibyte || *bytes > max) {
-    return invalid_value("must be from 1MiB to " + std::to_string(max / kMebibyte) + "MiB");
+    return invalid_value(str_format("must be from 1MiB to {}MiB", max / kMebibyte));
   }
   config.*field = *bytes;
   return Status::success();
@@ -156,8 +156,8 @@ Status set_name(Config& config, const SettingValues& values) {
     return std::isalnum(c) != 0 || c == '-' || c == '_' || c == '.';
   });
   if (!is_valid_name || values[0].size() > limits::kNameBytesMax) {
-    return invalid_value("must be a name of up to " + std::to_string(limits::kNameBytesMax) +
-                         " letters, digits, '-', '_' and '.'");
+    return invalid_value(str_format("must be a name of up to {} letters, digits, '-', '_' and '.'",
+                                    limits::kNameBytesMax));
   }
   if (values[0] == "any") {
     return invalid_value(
@@ -221,7 +221,7 @@ Status set_nodes(Config& config, const SettingValues& values) {
     RETURN_IF_ERROR(node);
     for (const ClusterNode& other : config.cluster_nodes) {
       if (other.id == node->id || other.raft == node->raft) {
-        return invalid_value("names node " + std::to_string(node->id) + " or its address twice");
+        return invalid_value(str_format("names node {} or its address twice", node->id));
       }
     }
     config.cluster_nodes.push_back(*node);

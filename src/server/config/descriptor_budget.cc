@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <string>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "http/server.h"
 #include "listener/io_threads.h"
@@ -39,9 +40,9 @@ Status check_descriptor_limit(uint64_t limit, bool owns_process) {
     return Status::success();
   }
   return Status(Code::kPreconditionFailed,
-                "the limit on file descriptors is " + std::to_string(limit) +
-                    ", but a node needs at least " + std::to_string(needed) +
-                    "; raise it with 'ulimit -n' or LimitNOFILE");
+                str_format("the limit on file descriptors is {}, but a node needs at least {}; "
+                           "raise it with 'ulimit -n' or LimitNOFILE",
+                           limit, needed));
 }
 
 Result<DescriptorBudget> divide_descriptors(const Config& config,

@@ -7,6 +7,7 @@
 #include <map>
 #include <sstream>
 
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::server {
@@ -44,14 +45,14 @@ Config config_of_process(const Config& machine_config, uint32_t process) {
   Config config = machine_config;
   config.pid_file.clear();
   if (config.host.empty()) {
-    config.host = "node-" + std::to_string(machine_config.node);
+    config.host = str_format("node-{}", machine_config.node);
   }
   if (process == 0) {
     return config;
   }
   const uint32_t number = newest_directory_number(machine_config, process);
   config.node += number * limits::kProcessNodeIdStride;
-  config.data += "/process-" + std::to_string(number);
+  config.data += str_format("/process-{}", number);
   config.raft_listen.port += static_cast<uint16_t>(process);
   if (config.raft_advertise.has_value()) {
     config.raft_advertise->port += static_cast<uint16_t>(process);
@@ -117,12 +118,12 @@ Status check_process_directories(const Config& machine_config) {
     const Config config = config_of_process(machine_config, process);
     if (exists(config.data) && !was_removed(config)) {
       const std::string node = std::to_string(config.node);
-      return Status(Code::kInvalidArgument,
-                    config.data + " belongs to node " + node +
-                        ", which needs processes = " + std::to_string(process + 1) +
-                        ". To run fewer, first run 'quorate cluster delete-node " + node +
-                        "' and wait until it has ended. If the cluster has " +
-                        "already removed it, delete that directory");
+      return Status(
+          Code::kInvalidArgument,
+          str_format("{} belongs to node {}, which needs processes = {}. To run fewer, first run "
+                     "'quorate cluster delete-node {}' and wait until it has ended. If the cluster "
+                     "has already removed it, delete that directory",
+                     config.data, node, process + 1, node));
     }
   }
   return Status::success();
@@ -133,7 +134,7 @@ Status check_process_directories(const Config& machine_config) {
 std::string merge_metrics(const std::vector<NodeMetricsText>& node_texts) {
   std::map<std::string, std::string> families;  // keyed by the HELP line
   for (const auto& [node, text] : node_texts) {
-    const std::string label = "node=\"" + std::to_string(node.value()) + "\"";
+    const std::string label = str_format("node=\"{}\"", node);
     std::istringstream lines(text);
     std::string* family = nullptr;
     for (std::string line; std::getline(lines, line);) {
@@ -153,7 +154,7 @@ std::string merge_metrics(const std::vector<NodeMetricsText>& node_texts) {
   }
   std::string joined;
   for (const auto& [help, rest] : families) {
-    joined += help + "\n" + rest;
+    joined += str_format("{}\n{}", help, rest);
   }
   return joined;
 }

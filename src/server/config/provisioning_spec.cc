@@ -12,6 +12,7 @@
 #include <memory>
 #include <set>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "base/when_all.h"
 #include "meta/grant_parser.h"
@@ -53,11 +54,11 @@ Status check_keys(const SectionKeys& keys, std::initializer_list<std::string_vie
   for (const auto& [key, setting] : keys) {
     const bool is_list = std::ranges::count(list_keys, key) != 0;
     if (!is_list && std::ranges::count(scalar_keys, key) == 0) {
-      return invalid_argument("there is no key '" + key + "'");
+      return invalid_argument(str_format("there is no key '{}'", key));
     }
     if (is_list != setting.is_list) {
-      return invalid_argument("'" + key + "' must " + (is_list ? "" : "not ") +
-                              "be a list in brackets");
+      return invalid_argument(
+          str_format("'{}' must {}be a list in brackets", key, is_list ? "" : "not "));
     }
   }
   return Status::success();
@@ -112,8 +113,8 @@ Result<ProvisioningSpec::Keyspace> read_keyspace(const std::string& name, const 
                               "notify_keyspace_events", "volatile", "local_reads"},
                              {}));
   if (kv::parse_database_name(name) != 0) {
-    return invalid_argument("'" + name +
-                            "' is a database of the default keyspace; choose another name");
+    return invalid_argument(
+        str_format("'{}' is a database of the default keyspace; choose another name", name));
   }
   if (name == kv::kDefaultKeyspace && keys.contains("partitions")) {
     return invalid_argument(
@@ -122,7 +123,7 @@ Result<ProvisioningSpec::Keyspace> read_keyspace(const std::string& name, const 
   ProvisioningSpec::Keyspace keyspace{name};
   for (const auto& [key, setting] : keys) {
     if (const Status status = read_keyspace_key(key, setting.values[0], keyspace); !status.ok()) {
-      return invalid_argument("'" + key + "' " + status.message());
+      return invalid_argument(str_format("'{}' {}", key, status.message()));
     }
   }
   return keyspace;
@@ -139,7 +140,7 @@ Result<std::string> read_text_file(const std::string& path) {
     }
     text.append(piece.data(), std::fread(piece.data(), 1, piece.size(), file.get()));
   }
-  return Status(Code::kNotFound, "cannot read " + path + ": " + std::strerror(errno));
+  return Status(Code::kNotFound, str_format("cannot read {}: {}", path, std::strerror(errno)));
 }
 
 Result<std::string> read_password(const SectionKeys& keys, const std::string& file) {
@@ -240,7 +241,7 @@ Result<ProvisioningSpec> read_provisioning_spec(const Config& config) {
     if (!problems.empty()) {
       problems += "\n";
     }
-    problems += origin + ": " + problem;
+    problems += str_format("{}: {}", origin, problem);
   };
   // The parser's message for an unquoted value repeats that value. Replace the message if the value
   // is a password, so that it is not printed.
@@ -267,15 +268,16 @@ Result<ProvisioningSpec> read_provisioning_spec(const Config& config) {
       status = invalid_argument("the section appears twice");
     }
     if (!status.ok()) {
-      add_problem(section.origin, "[" + section.name + "]: " + status.message());
+      add_problem(section.origin, str_format("[{}]: {}", section.name, status.message()));
     } else if (const SectionKeys& keys = sections[section.name]; keys.contains("keyspace")) {
       const std::string& default_keyspace = keys.at("keyspace").values[0];
       if (default_keyspace != "*" && default_keyspace != kv::kDefaultKeyspace &&
           std::ranges::count(file.sections, "keyspace." + default_keyspace, &ParsedSetting::name) ==
               0) {
         add_problem(keys.at("keyspace").origin,
-                    "[" + section.name + "]: the keyspace is not declared; correct its name, or " +
-                        "add the section [keyspace." + default_keyspace + "], which may be empty");
+                    str_format("[{}]: the keyspace is not declared; correct its name, or add the "
+                               "section [keyspace.{}], which may be empty",
+                               section.name, default_keyspace));
       }
     }
   }

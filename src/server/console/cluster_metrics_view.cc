@@ -5,6 +5,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/format.h"
 #include "server/console/services.h"
 #include "server/services/all_services.h"
 
@@ -135,10 +136,9 @@ std::string json_of(bool value) { return value ? "true" : "false"; }
 std::string round_trips_json(const NodeSample& sample) {
   std::string pairs;
   for (const auto& [peer, millis] : sample.round_trips_ms) {
-    pairs += (pairs.empty() ? "[" : ",[") + std::to_string(peer.value()) + "," +
-             std::to_string(millis) + "]";
+    pairs += str_format("{}{},{}]", pairs.empty() ? "[" : ",[", peer, millis);
   }
-  return "[" + pairs + "]";
+  return str_format("[{}]", pairs);
 }
 
 bool has_replica_on(const http::GroupStatus& group, NodeId node) {
@@ -161,7 +161,7 @@ void put_groups(const http::ClusterStatus& status, ConsoleValues& values) {
   }
   values["groups"] = std::to_string(status.groups.size());
   values["leaderless"] = std::to_string(count);
-  values["leaderless_groups"] = "[" + leaderless + "]";
+  values["leaderless_groups"] = str_format("[{}]", leaderless);
   std::string warnings;
   for (const std::string& warning : status.warnings) {
     if (!warnings.empty()) {
@@ -169,7 +169,7 @@ void put_groups(const http::ClusterStatus& status, ConsoleValues& values) {
     }
     warnings += json_of(std::string_view(warning));
   }
-  values["warnings"] = "[" + warnings + "]";
+  values["warnings"] = str_format("[{}]", warnings);
   values["redundancy"] = json_of(std::string_view(status.redundancy));
   values["generation"] = std::to_string(status.map_generation);
 }
@@ -330,7 +330,7 @@ void ClusterMetricsView::put_nodes(const http::ClusterStatus& status, ConsoleVal
     if (node.state == "removed") {
       continue;  // a removed node stays in the cluster map only so that it can be rejected
     }
-    const std::string path = "nodes." + std::to_string(node.id.value()) + ".";
+    const std::string path = str_format("nodes.{}.", node.id);
     values[path + "state"] = json_of(std::string_view(node.state));
     values[path + "alive"] = json_of(node.alive);
     values[path + "http"] = json_of(std::string_view(node.http_address));
@@ -378,7 +378,7 @@ void ClusterMetricsView::put_services(ConsoleValues& values) const {
   std::map<std::string, uint64_t> sums;
   for (const verb::ServiceInfo& info : all_services()) {
     const ServiceId service = info.id;
-    const std::string path = "services." + std::string(console_name(service)) + ".";
+    const std::string path = str_format("services.{}.", console_name(service));
     values[path + "rate"] = rate(service);
     if (const TrafficPoint& point = traffic[static_cast<size_t>(service)];
         point.hits != TrafficPoint::kNone) {

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "server/services/all_services.h"
 
@@ -23,17 +24,17 @@ constexpr Duration kLeaderlessGrace = Duration::seconds(2);
 constexpr Duration kUnrecordedEventTtl = Duration::seconds(5);
 constexpr Duration kLagThreshold = Duration::seconds(1);
 
-std::string title_of(NodeId node) { return "Node " + std::to_string(node.value()); }
+std::string title_of(NodeId node) { return str_format("Node {}", node); }
 
 std::string pluralize(uint64_t count, const std::string& singular, const std::string& plural) {
-  return std::to_string(count) + " " + (count == 1 ? singular : plural);
+  return str_format("{} {}", count, count == 1 ? singular : plural);
 }
 
 // Formats groups for a title, such as "group 41", "groups 3, 7 and 12" or "14 groups".
 std::string describe_groups(const std::vector<GroupId>& groups) {
   constexpr size_t kGroupsListedMax = 4;
   if (groups.size() > kGroupsListedMax) {
-    return std::to_string(groups.size()) + " groups";
+    return str_format("{} groups", groups.size());
   }
   std::string text = groups.size() == 1 ? "group " : "groups ";
   for (size_t i = 0; i < groups.size(); ++i) {
@@ -48,9 +49,9 @@ std::string describe_groups(const std::vector<GroupId>& groups) {
 std::string format_seconds(Duration duration) {
   const int64_t tenths = (duration.millis() + 50) / 100;
   if (tenths >= 100) {
-    return std::to_string(tenths / 10) + " s";
+    return str_format("{} s", tenths / 10);
   }
-  return std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " s";
+  return str_format("{}.{} s", tenths / 10, tenths % 10);
 }
 
 void replace(std::string& text, std::string_view placeholder, const std::string& value) {
@@ -77,10 +78,9 @@ std::vector<ClusterEvent> EventDetector::update(StatusUpdate update) {
                   "Version " + update.status.version);
     if (update.status.damaged_regions_at_startup != 0) {
       event.severity = Severity::kWarning;
-      event.detail += "; " +
-                      pluralize(update.status.damaged_regions_at_startup, "corrupted section",
-                                "corrupted sections") +
-                      " on its disk";
+      event.detail +=
+          str_format("; {} on its disk", pluralize(update.status.damaged_regions_at_startup,
+                                                   "corrupted section", "corrupted sections"));
     }
   }
   check_nodes(update);
@@ -135,7 +135,7 @@ void EventDetector::check_leaders(const StatusUpdate& update) {
     }
   }
   add_event(Severity::kNote, "leader",
-            title_of(update.status.node) + " leads " + describe_groups(won_groups),
+            str_format("{} leads {}", title_of(update.status.node), describe_groups(won_groups)),
             std::move(detail));
 }
 
@@ -163,9 +163,10 @@ void EventDetector::check_leaderless(const StatusUpdate& update) {
           static_cast<size_t>(std::count_if(group.voters.begin(), group.voters.end(), alive));
       const std::string replica_count_text = pluralize(group.voters.size(), "replica", "replicas");
       if (dead_count == 0) {
-        detail = "All " + replica_count_text + " respond, but some may be halted or have lost data";
+        detail = str_format("All {} respond, but some may be halted or have lost data",
+                            replica_count_text);
       } else {
-        detail = std::to_string(dead_count) + " of " + replica_count_text + " do not respond";
+        detail = str_format("{} of {} do not respond", dead_count, replica_count_text);
       }
     }
   }
@@ -257,7 +258,7 @@ void EventDetector::check_lag(const http::NodeStatus& node_status, ObservedNode&
     const std::string name = title_of(node_status.id);
     if (is_lagging) {
       add_event(Severity::kWarning, "behind", name + " is falling behind",
-                "It lacks entries that are " + format_seconds(lag->second) + " old");
+                str_format("It lacks entries that are {} old", format_seconds(lag->second)));
     } else if (node_status.alive) {
       add_event(Severity::kNote, "caught_up", name + " has caught up",
                 "It was behind for " + format_seconds(update.now - node.lagging_since));

@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "base/lifetime.h"
 #include "base/text.h"
 #include "http/arguments.h"
@@ -254,7 +255,7 @@ Status RedisPrompt::start_command(const http::Request& request, const http::Resp
     return Status(Code::kTooLarge, "the command must have less than 64 KiB; use a Redis client");
   }
   // The leading space makes the parser read a line of words, even if the body begins with '*'.
-  const std::string line = " " + std::string(request.body) + "\n";
+  const std::string line = str_format(" {}\n", request.body);
   resp::Parser parser;
   const resp::Parser::Outcome outcome = parser.next(line);
   if (outcome == resp::Parser::Outcome::kError) {

@@ -6,6 +6,7 @@
 #include <span>
 #include <utility>
 
+#include "base/format.h"
 #include "os/process.h"
 #include "redis/command.h"
 #include "resp/client/client.h"
@@ -168,14 +169,12 @@ std::vector<std::string> overload_warnings(const node::Node& node,
   std::vector<std::string> warnings = long_commands.warnings();
   if (const auto* const stall = node.write_stalls().main_reason(node.clock().now())) {
     // The console's overview recognises this warning by its first three words.
-    warnings.push_back("Writes are slow on node " + std::to_string(node.id().value()) +
-                       ": they wait for " + std::string(stall->description) + " (" +
-                       std::string(stall->label) + ").");
+    warnings.push_back(str_format("Writes are slow on node {}: they wait for {} ({}).", node.id(),
+                                  stall->description, stall->label));
   }
   if (const Status error = check_write_back(node); !error.ok()) {
-    warnings.push_back(std::string(kUnsavedWarning) + " on node " +
-                       std::to_string(node.id().value()) +
-                       ", and a stop would lose them: " + error.message() + ".");
+    warnings.push_back(str_format("{} on node {}, and a stop would lose them: {}.", kUnsavedWarning,
+                                  node.id(), error.message()));
   }
   return warnings;
 }

@@ -5,6 +5,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/format.h"
 #include "resp/client/client.h"
 #include "resp/protocol/server.h"
 #include "server/monitors/set_metric.h"
@@ -98,14 +99,13 @@ void LongCommandMonitor::add(GroupId group, const node::PausedCommand& paused,
 std::vector<std::string> LongCommandMonitor::warnings() const {
   std::vector<std::string> messages;
   for (const auto& [group, command] : commands_) {
-    std::string text = "Node " + std::to_string(node_.id().value()) + " has been running '" +
-                       command.name + "' in group " + std::to_string(group.value()) + " for " +
-                       std::to_string((polled_at_ - command.started_at).millis()) + " ms";
+    std::string text = str_format("Node {} has been running '{}' in group {} for {} ms", node_.id(),
+                                  command.name, group, (polled_at_ - command.started_at).millis());
     if (!command.client.empty()) {
       text += ", for the client " + command.client;
     }
     if (!command.user.empty()) {
-      text += " (user " + command.user + ")";
+      text += str_format(" (user {})", command.user);
     }
     messages.push_back(text + ".");
   }

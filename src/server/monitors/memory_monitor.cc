@@ -6,6 +6,7 @@
 #include <string>
 #include <utility>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "meta/state.h"
 #include "server/monitors/set_metric.h"
@@ -96,9 +97,10 @@ void MemoryMonitor::update_usage(const std::vector<GroupId>& groups) {
 
 void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const Status&)> done) {
   if (bytes > limits_.upper_bound) {
-    return done(Status(Code::kInvalidArgument,
-                       "the machine or control group of this node has room for at most " +
-                           std::to_string(limits_.upper_bound) + " bytes"));
+    return done(
+        Status(Code::kInvalidArgument,
+               str_format("the machine or control group of this node has room for at most {} bytes",
+                          limits_.upper_bound)));
   }
   const ObjectLifetime::AliveToken alive = lifetime_.observe();
   auto on_stored = [this, alive, bytes, done = std::move(done)](
@@ -330,11 +332,11 @@ void MemoryMonitor::log_refusals(NodeId full_node) const {
       names.append(names.empty() ? "" : ", ").append(service.name.singular);
     }
   }
-  const std::string node = "node " + std::to_string(full_node.value());
+  const std::string node = str_format("node {}", full_node);
   std::string message = "all writes are accepted again";
   if (refused_services_.any()) {
-    message =
-        node + " is over its limit, so writes that need more memory are refused for: " + names;
+    message = str_format(
+        "{} is over its limit, so writes that need more memory are refused for: {}", node, names);
   } else if (refuses_producers_) {
     message = node + " is near its limit, so pushes onto lists are refused";
   }

@@ -6,6 +6,7 @@
 #include <map>
 #include <set>
 
+#include "base/format.h"
 #include "meta/topology.h"
 
 namespace quorate::server {
@@ -60,8 +61,8 @@ std::string describe_better_replication(const meta::ClusterMap& map, size_t spar
   }
   const size_t best = meta::best_voter_count(nodes, meta::kLargeClusterReplicas);
   if (spare_machines_with(best) > spare_machines) {
-    return " 'quorate cluster set-replication " + std::to_string(best) + "' would raise that to " +
-           std::to_string(spare_machines_with(best)) + ".";
+    return str_format(" 'quorate cluster set-replication {}' would raise that to {}.", best,
+                      spare_machines_with(best));
   }
   if (current == best && best < meta::kLargeClusterReplicas &&
       nodes.size() >= meta::kLargeClusterReplicas) {
@@ -79,16 +80,15 @@ std::string describe_redundancy(const meta::ClusterMap& map, const http::Cluster
   }
   std::string text = "The cluster cannot lose any machine now.";
   if (spare > 0) {
-    text =
-        "The cluster can lose " + std::to_string(spare) + (spare == 1 ? " machine." : " machines.");
+    text = str_format("The cluster can lose {}{}", spare, spare == 1 ? " machine." : " machines.");
   }
   return text + describe_better_replication(map, static_cast<size_t>(spare));
 }
 
 std::string QuorumRisk::describe() const {
-  return "If " + (host.empty() ? "zone " + zone : "host " + host) + " fails, " +
-         (groups.size() == 1 ? "group " : "groups ") + format_groups(groups) +
-         " will have no majority.";
+  return str_format("If {} fails, {}{} will have no majority.",
+                    host.empty() ? "zone " + zone : "host " + host,
+                    groups.size() == 1 ? "group " : "groups ", format_groups(groups));
 }
 
 std::vector<QuorumRisk> find_quorum_risks(const http::ClusterStatus& status) {
@@ -132,7 +132,7 @@ std::string format_groups(const std::vector<GroupId>& groups) {
   if (groups.size() <= kRiskyGroupsListedMax) {
     return text;
   }
-  return text + " and " + std::to_string(groups.size() - kRiskyGroupsListedMax) + " more";
+  return str_format("{} and {} more", text, groups.size() - kRiskyGroupsListedMax);
 }
 
 }  // namespace quorate::server

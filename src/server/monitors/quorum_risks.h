@@ -11,6 +11,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "base/ids.h"
 #include "http/admin.h"
 #include "meta/types.h"
@@ -73,9 +74,9 @@ inline void mark_must_run_nodes(http::ClusterStatus& status,
     if (status.identity.empty()) {
       node.stop_blocked_reason = "this node does not know the groups of the cluster";
     } else if (groups != 0) {
-      node.stop_blocked_reason = std::to_string(groups) + (groups == 1 ? " group" : " groups") +
-                                 " would have no majority of ready nodes" +
-                                 (badly_connected.empty() ? "" : " with working links");
+      node.stop_blocked_reason = str_format("{}{} would have no majority of ready nodes{}", groups,
+                                            groups == 1 ? " group" : " groups",
+                                            badly_connected.empty() ? "" : " with working links");
     }
   }
 }

@@ -6,6 +6,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/format.h"
 #include "server/monitors/set_metric.h"
 #include "server/services/all_services.h"
 #include "verb/form.h"
@@ -106,7 +107,7 @@ void Services::collect_metrics(Metrics& metrics) {
     if (const auto task = background_tasks_.find(service.id); task != background_tasks_.end()) {
       task->second->report(sums);
     }
-    const std::string prefix = "quorate_" + std::string(service.name.singular) + "_";
+    const std::string prefix = str_format("quorate_{}_", service.name.singular);
     sums.export_to(metrics, prefix);
     set_gauge(metrics, prefix + "waiting_clients",
               "Clients that are blocked in a request on this node.",

@@ -5,6 +5,7 @@
 #include <string>
 #include <utility>
 
+#include "base/format.h"
 #include "base/mutant.h"
 
 namespace quorate::service::cache {
@@ -25,8 +26,9 @@ Result<kv::KeyspaceId> KeyspaceBacking::find_keyspace(const Region& region) {
   const std::string& name = region.settings.backing_keyspace;
   const std::optional<kv::KeyspaceId> keyspace = keyspaces_.resolve_locally(name);
   if (!keyspace.has_value()) {
-    return Status(Code::kUnavailable,
-                  "the backing keyspace '" + name + "' is missing, or its settings are changing");
+    return Status(
+        Code::kUnavailable,
+        str_format("the backing keyspace '{}' is missing, or its settings are changing", name));
   }
   return *keyspace;
 }

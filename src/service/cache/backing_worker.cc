@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/format.h"
 #include "base/mutant.h"
 #include "base/when_all.h"
 #include "kv/verbs/markers.h"
@@ -230,8 +231,8 @@ void BackingWorker::on_saved(const Partition& partition, const Region& region,
     keep_first_error(failure, status);
   }
   if (!failure.ok()) {
-    cluster_.report_retry("cache_save",
-                          failure.with_message("region " + region.name + ": " + failure.message()));
+    cluster_.report_retry("cache_save", failure.with_message(str_format(
+                                            "region {}: {}", region.name, failure.message())));
   }
   end_round(partition, failure);
 }

@@ -5,6 +5,7 @@
 #include <memory>
 #include <utility>
 
+#include "base/format.h"
 #include "base/when_all.h"
 #include "meta/state.h"
 #include "service/cache/redis_address.h"
@@ -86,9 +87,10 @@ Settings updated(Settings settings, const Configure& update) {
 Status old_region_error(const Region& region) {
   return Status(
       Code::kPreconditionFailed,
-      "the region '" + region.name +
-          "' has a backing store of a release before 0.3.0; run 'quorate cache delete-region " +
-          region.name + "', which makes it an ordinary durable region and keeps its saved values");
+      str_format(
+          "the region '{}' has a backing store of a release before 0.3.0; run 'quorate cache "
+          "delete-region {}', which makes it an ordinary durable region and keeps its saved values",
+          region.name, region.name));
 }
 
 }  // namespace
@@ -254,9 +256,9 @@ Status RegionCatalog::check_usable(const Region& region) const {
     return old_region_error(region);
   }
   return Status(Code::kUnavailable,
-                "the region '" + region.name +
-                    "' is being created or removed; if that was interrupted, "
-                    "repeat 'quorate cache configure' or 'quorate cache delete-region'");
+                str_format("the region '{}' is being created or removed; if that was interrupted, "
+                           "repeat 'quorate cache configure' or 'quorate cache delete-region'",
+                           region.name));
 }
 
 void RegionCatalog::confirm(const Region& region, UniqueFunction<void(const Status&)> done) {
@@ -348,10 +350,11 @@ Status RegionCatalog::plan_settings(Configuration& configuration) const {
                                     is_unbacked != keyspaces_.is_volatile(current.keyspace);
   if (mode != current_mode || (!is_new && has_other_store) || has_other_volatility) {
     const std::string kind = keyspaces_.is_volatile(current.keyspace) ? "volatile" : "durable";
-    return Status(Code::kPreconditionFailed,
-                  "the " + kind + " keyspace '" + current.name +
-                      "' exists, so its backing cannot change, and write_back cannot be turned on "
-                      "or off; choose a new name for the region");
+    return Status(
+        Code::kPreconditionFailed,
+        str_format("the {} keyspace '{}' exists, so its backing cannot change, and write_back "
+                   "cannot be turned on or off; choose a new name for the region",
+                   kind, current.name));
   }
   return Status::success();
 }
@@ -512,9 +515,9 @@ void RegionCatalog::close_backing(const Region& region, bool force, ConfigureCal
         return remove_settings(region, std::move(done));
       }
       const Status error(Code::kUnavailable,
-                         "some values of the region cannot be saved (" + failure.message() +
-                             "); retry, or discard them: quorate cache delete-region --force " +
-                             region.name);
+                         str_format("some values of the region cannot be saved ({}); retry, or "
+                                    "discard them: quorate cache delete-region --force {}",
+                                    failure.message(), region.name));
       if (region.settings_id == 0) {
         return done(error, false);
       }

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/prng.h"
@@ -214,7 +215,7 @@ std::string format_cycle(const std::vector<DeadlockGraph::CycleEdge>& cycle) {
       });
   std::vector<CycleStep> steps;
   for (const DeadlockGraph::CycleEdge& edge : cycle) {
-    const std::string note = " (domain " + std::to_string(edge.wait->domain.value()) + ")";
+    const std::string note = str_format(" (domain {})", edge.wait->domain);
     steps.push_back({edge.wait->owner, edge.lock_name, is_one_domain ? std::string() : note});
   }
   return format_cycle(steps);

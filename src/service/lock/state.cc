@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/prng.h"
@@ -211,10 +212,11 @@ Status State::check_item(const Acquire::Item& item, const Owner* owner, const Lo
     return Status::success();
   }
   if (lock->limit != item.limit) {
-    return Status(Code::kPreconditionFailed,
-                  lock->limit == 0 ? "the name is in use as a lock"
-                                   : "the name is in use as a semaphore with the limit " +
-                                         std::to_string(lock->limit));
+    return Status(
+        Code::kPreconditionFailed,
+        lock->limit == 0
+            ? "the name is in use as a lock"
+            : str_format("the name is in use as a semaphore with the limit {}", lock->limit));
   }
   const Hold* const hold = find_hold(owner, lock);
   if (hold != nullptr && hold->mode == Mode::kShared && item.mode == Mode::kExclusive) {

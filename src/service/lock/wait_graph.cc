@@ -6,6 +6,7 @@
 #include <map>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/mutant.h"
 
 namespace quorate::service::lock {
@@ -120,7 +121,7 @@ std::string format_cycle(const std::vector<CycleStep>& cycle) {
     append_name(cycle[(at + 1) % cycle.size()].owner, text);
   }
   if (cycle.size() > kShownCycleMax) {
-    text += ", and " + std::to_string(cycle.size() - kShownCycleMax) + " more";
+    text += str_format(", and {} more", cycle.size() - kShownCycleMax);
   }
   return text;
 }

@@ -29,6 +29,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
@@ -62,7 +63,7 @@ namespace quorate::service::queue {
 }
 [[nodiscard]] inline Status unsupported_verb_error(std::string_view verb) {
   return Status(Code::kInvalidArgument,
-                "'" + std::string(verb) + "' does not work on a queue with partitions");
+                str_format("'{}' does not work on a queue with partitions", verb));
 }
 
 template <class Api>
@@ -428,9 +429,9 @@ void PartitionRouter<Api>::configure(const V& verb, uint64_t partitions, const C
   const uint64_t new_count = verb.partitions.value_or(partitions);
   Status error;
   if (new_count > proposer_.groups()) {
-    error = Status(Code::kInvalidArgument, "'partitions' must be at most " +
-                                               std::to_string(proposer_.groups()) +
-                                               ", the number of groups");
+    error = Status(
+        Code::kInvalidArgument,
+        str_format("'partitions' must be at most {}, the number of groups", proposer_.groups()));
   } else if (partitions != 1 && new_count != partitions) {
     error = partition_count_fixed_error(partitions);
   }

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "base/caller.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "service/queue/backup_verbs.h"
@@ -73,14 +74,14 @@ struct Partitions {
 // The error for an attempt to change the number of partitions.
 [[nodiscard]] inline Status partition_count_fixed_error(uint64_t partitions) {
   return Status(Code::kPreconditionFailed,
-                "the queue has " + std::to_string(partitions) +
-                    " partitions: remove it first to choose another number");
+                str_format("the queue has {} partitions: remove it first to choose another number",
+                           partitions));
 }
 // The error for an attempt to drop a queue that has messages.
 [[nodiscard]] inline Status not_empty_error(uint64_t live_count, uint64_t dead) {
-  return Status(Code::kPreconditionFailed, "the queue is not empty: purge its " +
-                                               std::to_string(live_count) + " living and " +
-                                               std::to_string(dead) + " dead messages first");
+  return Status(Code::kPreconditionFailed,
+                str_format("the queue is not empty: purge its {} living and {} dead messages first",
+                           live_count, dead));
 }
 
 // The part of a batch command that goes to one partition. `original_indexes` holds the index that

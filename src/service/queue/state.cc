@@ -9,6 +9,7 @@
 
 #include "base/assert.h"
 #include "base/crc.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
@@ -370,8 +371,8 @@ Status State::enforce_queue_limits(Queue& queue, const MessageTotals& incoming) 
   // If eviction cannot make room for all new messages, reject them and evict nothing.
   if (messages_over > 0 || bytes_over > 0) {
     return Status(Code::kResourceExhausted,
-                  "the queue is full: it has " + std::to_string(queue.live_count()) +
-                      " messages of " + std::to_string(queue.live_bytes) + " bytes");
+                  str_format("the queue is full: it has {} messages of {} bytes",
+                             queue.live_count(), queue.live_bytes));
   }
   for (const MessageId id : oldest) {
     remove(queue, id);

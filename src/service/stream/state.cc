@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "state/token_source.h"
@@ -328,11 +329,12 @@ Status State::check_checkpoint_preserved(const Submit& command) const {
     }
   }
   const std::string job(command.job);
-  return Status(Code::kPreconditionFailed,
-                "this submission would discard the checkpoint of the job " + job +
-                    ". To continue from the checkpoint, submit with --from " + job +
-                    " and no savepoint. Otherwise choose another name, or first make a savepoint "
-                    "of the job or remove it");
+  return Status(
+      Code::kPreconditionFailed,
+      str_format("this submission would discard the checkpoint of the job {}. To continue from the "
+                 "checkpoint, submit with --from {} and no savepoint. Otherwise choose another "
+                 "name, or first make a savepoint of the job or remove it",
+                 job, job));
 }
 
 Status State::check_capacity(uint64_t bytes, std::initializer_list<std::string> replaced) const {
@@ -362,12 +364,14 @@ Status State::set_initial_state(const Submit& command, const PoolScopedName& job
                                                         : savepoint_key(from, command.savepoint));
   if (!found.has_value()) {
     const std::string name(command.from_job);
-    return Status(Code::kNotFound,
-                  command.savepoint != 0
-                      ? "the job " + name + " has no such savepoint; its status lists them"
-                      : "the job " + name +
-                            " does not exist in this pool, or has not completed a checkpoint. "
-                            "Without one, there is no state to keep: submit without 'from'");
+    return Status(
+        Code::kNotFound,
+        command.savepoint != 0
+            ? str_format("the job {} has no such savepoint; its status lists them", name)
+            : str_format(
+                  "the job {} does not exist in this pool, or has not completed a checkpoint. "
+                  "Without one, there is no state to keep: submit without 'from'",
+                  name));
   }
   const std::string record_copy(*found);
   Checkpoint checkpoint = decode_record<Checkpoint>(record_copy);
@@ -600,7 +604,7 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
   }
   if (command.number != progress.checkpoint + 1 && !MUTANT(stream_skips_checkpoints)) {
     return Status(Code::kPreconditionFailed,
-                  "the next checkpoint has the number " + std::to_string(progress.checkpoint + 1));
+                  str_format("the next checkpoint has the number {}", progress.checkpoint + 1));
   }
   std::string report_key;
   if (!command.steps.empty()) {
@@ -891,12 +895,14 @@ Status State::check_files_unreferenced(const PoolScopedName& owner,
       ParsedTableKey parsed_key;
       (void)parse_key(cursor.key(), parsed_key);
       const std::string name(parsed_key.scoped_name.name);
-      return Status(Code::kPreconditionFailed,
-                    kind == RecordKind::kSavepoint
-                        ? "savepoint " + std::to_string(parsed_key.number) + " of the job " + name +
-                              " needs this state; drop that first"
-                        : "the job " + name +
-                              " begins with this state, and has no checkpoint of its own yet");
+      return Status(
+          Code::kPreconditionFailed,
+          kind == RecordKind::kSavepoint
+              ? str_format("savepoint {} of the job {} needs this state; drop that first",
+                           parsed_key.number, name)
+              : str_format(
+                    "the job {} begins with this state, and has no checkpoint of its own yet",
+                    name));
     }
   }
   return Status::success();

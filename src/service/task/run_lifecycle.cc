@@ -5,6 +5,7 @@
 #include <set>
 #include <utility>
 
+#include "base/format.h"
 #include "base/limits.h"
 
 namespace quorate::service::task {
@@ -157,9 +158,9 @@ Answer RunLifecycle::add_tasks(const Submit& command, const ApplyContext& contex
   const uint64_t first_position =
       command.first_position == 0 ? existing_count + 1 : command.first_position;
   if (first_position > existing_count + 1) {
-    return Status(Code::kPreconditionFailed, "tasks are missing before position " +
-                                                 std::to_string(first_position) + ": the run has " +
-                                                 std::to_string(existing_count));
+    return Status(Code::kPreconditionFailed,
+                  str_format("tasks are missing before position {}: the run has {}", first_position,
+                             existing_count));
   }
   const size_t duplicate_count =
       std::min<uint64_t>(command.tasks.size(), existing_count + 1 - first_position);
@@ -220,8 +221,8 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
       for (const TaskNumber dependency : *dependencies) {
         if (dependency.value() >= first_position + at) {
           return Status(Code::kInvalidArgument,
-                        "task " + std::to_string(first_position + at) + " waits for task " +
-                            std::to_string(dependency.value()) + ", which must come before it");
+                        str_format("task {} waits for task {}, which must come before it",
+                                   first_position + at, dependency));
         }
         ++dependent_counts[dependency];
       }
@@ -230,9 +231,10 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
   for (const auto& [number, count] : dependent_counts) {
     if (count + (run == nullptr ? 0 : count_dependents(*run, number)) >
         limits::kTaskDependentsMax) {
-      return Status(Code::kQuotaExceeded, "too many tasks wait for task " +
-                                              std::to_string(number.value()) +
-                                              ": let them wait for an intermediate task");
+      return Status(
+          Code::kQuotaExceeded,
+          str_format("too many tasks wait for task {}: let them wait for an intermediate task",
+                     number));
     }
   }
   const Pool* const pool = scheduler_.find_pool(command.pool);
@@ -365,7 +367,7 @@ Result<Submit::Task> RunLifecycle::task_to_retry(const Run& run, TaskNumber numb
     return Status(Code::kNotFound, "the run has no such task");
   }
   Task task = scheduler_.task_of(run, number);
-  const std::string task_label = "task " + std::to_string(number.value());
+  const std::string task_label = str_format("task {}", number);
   if (task.task_status.state != TaskState::kEnded) {
     return Status(Code::kPreconditionFailed, task_label + " has not ended");
   }
@@ -376,8 +378,8 @@ Result<Submit::Task> RunLifecycle::task_to_retry(const Run& run, TaskNumber numb
       if (!has_ended || (dependencies == &task.spec.after_success &&
                          !is_success(task_status.last_attempt.verdict))) {
         return Status(Code::kPreconditionFailed,
-                      task_label + " needs task " + std::to_string(dependency.value()) +
-                          ", which has not " + (has_ended ? "succeeded" : "ended"));
+                      str_format("{} needs task {}, which has not {}", task_label, dependency,
+                                 has_ended ? "succeeded" : "ended"));
       }
     }
   }

@@ -8,6 +8,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/limits.h"
 #include "service/task/scheduling_policy.h"
 #include "service/task/worker_matching.h"
@@ -389,8 +390,8 @@ OwnedText explain_wait(const SchedulerIndex& scheduler, const Run& run, const Ta
   }
   const bool is_singular = blocked->second == 1;
   if (task.spec.after.size() + task.spec.after_success.size() > kListedDependenciesMax) {
-    return {std::to_string(blocked->second) + " earlier " + (is_singular ? "task" : "tasks") +
-            " must end first"};
+    return {str_format("{} earlier {} must end first", blocked->second,
+                       is_singular ? "task" : "tasks")};
   }
   std::set<TaskNumber> dependencies(task.spec.after.begin(), task.spec.after.end());
   dependencies.insert(task.spec.after_success.begin(), task.spec.after_success.end());
@@ -403,7 +404,7 @@ OwnedText explain_wait(const SchedulerIndex& scheduler, const Run& run, const Ta
       numbers += std::to_string(other.value());
     }
   }
-  return {(is_singular ? "task " : "tasks ") + numbers + " must end first"};
+  return {str_format("{}{} must end first", is_singular ? "task " : "tasks ", numbers)};
 }
 
 // The total size of the variable-length fields of a task.

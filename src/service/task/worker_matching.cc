@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/mutant.h"
 #include "base/text.h"
 
@@ -99,7 +100,7 @@ std::string resources_text(const Requirements& requirements) {
   std::string text =
       std::to_string(requirements.cpu) + (requirements.cpu == 1 ? " processor" : " processors");
   if (requirements.memory != 0) {
-    text += ", " + std::to_string((requirements.memory - 1) / kMebibyte + 1) + " MiB";
+    text += str_format(", {} MiB", (requirements.memory - 1) / kMebibyte + 1);
   }
   for (const ResourceAmount& resource : requirements.slots) {
     text += ", " + std::to_string(resource.count) + " " + printable(resource.name);
@@ -127,7 +128,8 @@ std::string missing_labels_text(const Requirements& requirements,
 std::string no_capacity_text(const Pool& pool, const Requirements& requirements) {
   const auto lock = find_held_lock(pool, requirements);
   if (lock != requirements.locks.end() && !pool.locks.contains(*lock)) {
-    return "a replaced worker may hold the lock " + printable(*lock) + " until its lease expires";
+    return str_format("a replaced worker may hold the lock {} until its lease expires",
+                      printable(*lock));
   }
   if (lock != requirements.locks.end()) {
     return "another task holds the lock " + printable(*lock);
@@ -135,7 +137,7 @@ std::string no_capacity_text(const Pool& pool, const Requirements& requirements)
   if (requirements.is_exclusive) {
     return "no worker is idle";
   }
-  return "no worker has enough free slots (" + resources_text(requirements) + ")";
+  return str_format("no worker has enough free slots ({})", resources_text(requirements));
 }
 
 // Builds the explanation of why a task is waiting. `explanation` is truncated, because it may name
@@ -239,14 +241,15 @@ WaitReason WaitExplainer::diagnose(const Run& run, const Requirements& requireme
   }
   switch (closest_mismatch) {
     case MismatchReason::kNoWorker:
-      return wait_reason_of("the pool " + printable(run.pool->name) + " has no worker", true);
+      return wait_reason_of(str_format("the pool {} has no worker", printable(run.pool->name)),
+                            true);
     case MismatchReason::kOnlyRunsCommands:
       return wait_reason_of("the task has no command, and all workers can only run commands", true);
     case MismatchReason::kMissingLabels:
       return wait_reason_of(missing_labels_text(requirements, missing), true);
     case MismatchReason::kTooSmall:
-      return wait_reason_of("no worker is large enough (" + resources_text(requirements) + ")",
-                            true);
+      return wait_reason_of(
+          str_format("no worker is large enough ({})", resources_text(requirements)), true);
     case MismatchReason::kRefusedRun:
       return wait_reason_of("the workers that fit have refused the run", true);
     case MismatchReason::kDraining:

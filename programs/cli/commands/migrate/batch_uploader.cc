@@ -5,6 +5,7 @@
 #include <boost/json/serialize.hpp>
 #include <chrono>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "programs/cli/requests.h"
 
@@ -90,7 +91,7 @@ Status BatchUploader::add(const json::object& entry) {
     // An expiry time can be further away than the largest allowed TTL, which is a hundred years.
     // Cap the TTL, so that the server accepts it.
     const uint64_t remaining_ms = std::min<uint64_t>(expires_at_ms - now, limits::kTtlMillisMax);
-    item["ttl"] = std::to_string(remaining_ms) + "ms";
+    item["ttl"] = str_format("{}ms", remaining_ms);
   }
   if (!items_.empty()) {
     items_ += ",";

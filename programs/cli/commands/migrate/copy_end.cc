@@ -7,6 +7,7 @@
 #include <sstream>
 #include <thread>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "env/thread.h"
 #include "kv/client/keyspaces.h"
@@ -69,7 +70,7 @@ class RedisEnd final : public CopyEnd {
   }
 
   std::string describe_database(uint32_t db) const override {
-    return "database " + std::to_string(db) + " of Redis";
+    return str_format("database {} of Redis", db);
   }
 
   // Uses CLIENT TRACKING in broadcast mode, which names no database and omits the changes of
@@ -288,7 +289,7 @@ class KeyspaceEnd final : public CopyEnd {
   Status read_feed() {
     for (size_t partition = 0; partition < positions_.size(); ++partition) {
       for (uint64_t end = UINT64_MAX; positions_[partition].value_or(0) < end;) {
-        UrlBuilder url("/v1/keyspaces/" + percent_encode(keyspace_) + "/changes");
+        UrlBuilder url(str_format("/v1/keyspaces/{}/changes", percent_encode(keyspace_)));
         url.add("partition", std::to_string(partition));
         if (positions_[partition].has_value()) {
           url.add("after", std::to_string(*positions_[partition]));

@@ -5,6 +5,7 @@
 #include <boost/json/array.hpp>
 #include <boost/json/serialize.hpp>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 #include "clients/http/json_bytes.h"
@@ -46,9 +47,9 @@ Status check_other_databases(CommandContext& context) {
     RETURN_IF_ERROR(for_each_page(context, name, true, [&](const json::array& items) {
       if (!items.empty()) {
         return Status(Code::kPreconditionFailed,
-                      "the database " + name +
-                          " has keys too: choose one with --keyspace (default, db1, "
-                          "...), or export all with --format resp");
+                      str_format("the database {} has keys too: choose one with --keyspace "
+                                 "(default, db1, ...), or export all with --format resp",
+                                 name));
       }
       return Status::success();
     }));
@@ -66,10 +67,10 @@ Status export_json(CommandContext& context, const ExportOutput& output, uint64_t
     for (const json::value& element : items) {
       const json::object& item = element.as_object();
       if (item.contains("type")) {
-        return Status(Code::kPreconditionFailed,
-                      "the key " + escape_for_terminal(get_bytes(item, "key")) + " holds a " +
-                          get_bytes(item, "type") +
-                          ", and JSON lines hold only strings: use --format resp");
+        return Status(
+            Code::kPreconditionFailed,
+            str_format("the key {} holds a {}, and JSON lines hold only strings: use --format resp",
+                       escape_for_terminal(get_bytes(item, "key")), get_bytes(item, "type")));
       }
       lines += exported_line(item);
     }
@@ -90,9 +91,10 @@ void report_omitted_keyspaces(CommandContext& context) {
     }
   });
   if (count != 0) {
-    context.io().error("note: this export leaves out the " +
-                       std::string(count == 1 ? "keyspace " : "keyspaces ") + names +
-                       "; use --keyspace NAME, or 'quorate backup' for all data\n");
+    context.io().error(
+        str_format("note: this export leaves out the {}{}; use --keyspace NAME, or 'quorate "
+                   "backup' for all data\n",
+                   count == 1 ? "keyspace " : "keyspaces ", names));
   }
 }
 
@@ -104,7 +106,7 @@ Status check_line(const json::object& entry) {
   for (const auto& [field, value] : entry) {
     const std::string name(field);
     const auto type_error = [&name](const char* expected) {
-      return Status(Code::kInvalidArgument, "'" + name + "' must be " + expected);
+      return Status(Code::kInvalidArgument, str_format("'{}' must be {}", name, expected));
     };
     if (std::ranges::count(kStringFields, name) != 0) {
       if (!value.is_string()) {
@@ -120,7 +122,7 @@ Status check_line(const json::object& entry) {
         return type_error("true, or must be left out");
       }
     } else {
-      return Status(Code::kInvalidArgument, "unknown field '" + name + "'");
+      return Status(Code::kInvalidArgument, str_format("unknown field '{}'", name));
     }
   }
   const bool has_value = entry.contains("value") || entry.contains("value_base64");
@@ -142,15 +144,16 @@ Status check_values(const json::object& entry) {
   for (const std::string name : {"key", "value"}) {
     const json::value* const encoded = entry.if_contains(name + "_base64");
     if (encoded != nullptr && (entry.contains(name) || !base64_decode(encoded->get_string()))) {
-      return Status(Code::kInvalidArgument,
-                    "'" + name + "_base64' must be base64, and must not be given together with '" +
-                        name + "'");
+      return Status(
+          Code::kInvalidArgument,
+          str_format("'{}_base64' must be base64, and must not be given together with '{}'", name,
+                     name));
     }
   }
   const size_t key_bytes = get_bytes(entry, "key").size();
   if (key_bytes == 0 || key_bytes > limits::kKeyBytesMax) {
-    return Status(Code::kInvalidArgument, "an entry needs a key of 1 to " +
-                                              std::to_string(limits::kKeyBytesMax) + " bytes");
+    return Status(Code::kInvalidArgument,
+                  str_format("an entry needs a key of 1 to {} bytes", limits::kKeyBytesMax));
   }
   if (entry.contains("ttl")) {
     return parse_duration_flag(get_bytes(entry, "ttl"), "'ttl'", {.min = Duration::millis(1)})
@@ -182,7 +185,7 @@ Status import_lines(system::LineReader& lines, BatchUploader& uploader) {
     }
     const Status status = add_line(line, uploader);
     if (status.code() == Code::kInvalidArgument) {
-      return status.with_message("line " + std::to_string(number) + ": " + status.message());
+      return status.with_message(str_format("line {}: {}", number, status.message()));
     }
     RETURN_IF_ERROR(status);
   }
@@ -196,22 +199,22 @@ ExitCode rehearse_export(CommandContext& context, decltype(&export_json) write) 
   }
   const std::string count = std::to_string(exported);
   context.print(context.json() ? "{\"dry_run\":true,\"exported\":" + count + "}\n"
-                               : "dry run, nothing changed: " + count + " exported\n");
+                               : str_format("dry run, nothing changed: {} exported\n", count));
   return ExitCode::kDone;
 }
 
 std::string import_summary(const CommandContext& context, const BatchUploader& uploader) {
   const bool is_dry_run = context.arguments().has("--dry-run");
   json::object summary = {{"stored", uploader.stored()}, {"ended", uploader.expired()}};
-  std::string text = (is_dry_run ? "dry run, nothing changed: " : "ok, ") +
-                     std::to_string(uploader.stored()) + " stored";
+  std::string text = str_format("{}{} stored", is_dry_run ? "dry run, nothing changed: " : "ok, ",
+                                uploader.stored());
   if (is_dry_run) {
     summary["dry_run"] = true;
     summary["deleted"] = uploader.deletions();
-    text += ", " + std::to_string(uploader.deletions()) + " deleted if they exist";
+    text += str_format(", {} deleted if they exist", uploader.deletions());
   }
   if (uploader.expired() != 0) {
-    text += ", " + std::to_string(uploader.expired()) + " already expired";
+    text += str_format(", {} already expired", uploader.expired());
   }
   return (context.json() ? json::serialize(summary) : text) + "\n";
 }
@@ -305,7 +308,7 @@ ExitCode kv_export(CommandContext& context) {
     if (context.json()) {
       context.print("{\"exported\":" + std::to_string(exported) + "}\n");
     } else {
-      context.print("ok, " + std::to_string(exported) + " exported\n");
+      context.print(str_format("ok, {} exported\n", exported));
     }
   }
   return ExitCode::kDone;
@@ -319,8 +322,8 @@ ExitCode kv_import(CommandContext& context) {
     return kv_copy(context, /*is_export=*/false);
   }
   if (const std::string flag = first_copy_flag(arguments); !flag.empty()) {
-    return context.usage_error(flag + " requires an import from redis:// or from an RDB file, " +
-                               "or --source-keyspace");
+    return context.usage_error(str_format(
+        "{} requires an import from redis:// or from an RDB file, or --source-keyspace", flag));
   }
   Result<system::LineReader> lines = system::LineReader::open(source);
   if (!lines.ok()) {

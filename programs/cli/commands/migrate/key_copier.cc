@@ -6,6 +6,7 @@
 #include <cstdlib>
 #include <future>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/prng.h"
@@ -406,7 +407,8 @@ Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, 
     if (type_name.is_error() || expiry.is_error()) {
       sink.failures.emplace(keys[at], (type_name.is_error() ? type_name : expiry).text);
     } else if (!type.has_value() && type_name.text != "none") {
-      sink.failures.emplace(keys[at], "its type " + type_name.text + " belongs to a Redis module");
+      sink.failures.emplace(keys[at],
+                            str_format("its type {} belongs to a Redis module", type_name.text));
     } else if (type.has_value() && expiry.number != -2) {
       const uint64_t limit =
           type == Type::kStream && sink.skips_entries(keys[at]) ? 1 : kElementsPerCommand;

@@ -13,6 +13,7 @@
 #include <numeric>
 #include <thread>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
@@ -39,7 +40,7 @@ Result<ReplyTree> RedisEndpoint::run_one(const Strings& command) {
   RETURN_IF_ERROR(replies);
   if (replies->front().is_error()) {
     return Status(Code::kPreconditionFailed,
-                  command[0] + ": " + escape_for_terminal(replies->front().text));
+                  str_format("{}: {}", command[0], escape_for_terminal(replies->front().text)));
   }
   return std::move(replies->front());
 }
@@ -118,7 +119,8 @@ Status RedisServerEndpoint::connect(const RedisUrl& url, const std::string& ca_f
   name_ = url.address.text();
   socket_.reset(BIO_new_connect(name_.c_str()));
   if (socket_ == nullptr || BIO_do_connect(socket_.get()) != 1) {
-    return Status(Code::kUnavailable, "cannot connect to " + name_ + ": " + socket_error_text());
+    return Status(Code::kUnavailable,
+                  str_format("cannot connect to {}: {}", name_, socket_error_text()));
   }
   const auto descriptor = static_cast<int>(BIO_get_fd(socket_.get(), nullptr));
   (void)BIO_set_tcp_ndelay(descriptor, 1);
@@ -137,9 +139,10 @@ Status RedisServerEndpoint::connect(const RedisUrl& url, const std::string& ca_f
   }
   const Status status = run_one(handshake).status();
   if (status.message().contains("NOAUTH")) {
-    return Status(status.code(),
-                  "the Redis at " + url.address.host +
-                      " needs a password: put it into the URL, or set REDISCLI_AUTH");
+    return Status(
+        status.code(),
+        str_format("the Redis at {} needs a password: put it into the URL, or set REDISCLI_AUTH",
+                   url.address.host));
   }
   if (status.ok() && !url.keyspace.empty()) {
     return run_one({"KV.USE", url.keyspace}).status();
@@ -175,7 +178,7 @@ Status RedisServerEndpoint::add_tls(const std::string& host, const std::string& 
           1 ||
       SSL_set1_host(tls, bare_host.c_str()) != 1 || BIO_do_handshake(socket_.get()) != 1) {
     return Status(Code::kUnavailable,
-                  "TLS handshake failed with " + name_ + ": " + socket_error_text());
+                  str_format("TLS handshake failed with {}: {}", name_, socket_error_text()));
   }
   return Status::success();
 }
@@ -217,7 +220,8 @@ Result<std::vector<ReplyTree>> RedisServerEndpoint::run(const std::vector<String
     errno = 0;
     if (BIO_write_ex(socket_.get(), bytes.data() + sent, bytes.size() - sent, &size) != 1 &&
         errno != EINTR) {
-      return Status(Code::kUnavailable, "cannot send to " + name_ + ": " + socket_error_text());
+      return Status(Code::kUnavailable,
+                    str_format("cannot send to {}: {}", name_, socket_error_text()));
     }
     sent += size;
   }
@@ -232,8 +236,8 @@ Status RedisServerEndpoint::receive(ReplyTree& reply) {
   reply = {};
   if (!kv::read_reply([this](redis::ReplyElement& element) { return next_element(element); },
                       reply)) {
-    return Status(Code::kUnavailable,
-                  name_ + " did not send a valid Redis reply: " + socket_error_text());
+    return Status(Code::kUnavailable, str_format("{} did not send a valid Redis reply: {}", name_,
+                                                 socket_error_text()));
   }
   return Status::success();
 }
@@ -266,7 +270,8 @@ Status RdbLoaderProcess::start(const std::string& path, RedisServerEndpoint& pee
   std::filesystem::create_symlink(std::filesystem::absolute(path, error), directory + "/dump.rdb",
                                   error);
   if (error) {
-    return Status(Code::kUnavailable, "cannot create a link to " + path + ": " + error.message());
+    return Status(Code::kUnavailable,
+                  str_format("cannot create a link to {}: {}", path, error.message()));
   }
   std::string problems;
   for (const std::string program : {"redis-server", "valkey-server"}) {
@@ -274,16 +279,17 @@ Status RdbLoaderProcess::start(const std::string& path, RedisServerEndpoint& pee
     if (status.ok()) {
       return status;
     }
-    problems += "\n  " + program + ": " + status.message();
+    problems += str_format("\n  {}: {}", program, status.message());
   }
-  return Status(Code::kPreconditionFailed,
-                "cannot read the RDB file " + path + problems +
-                    "\nThe file must be intact, and PATH must have a Redis or Valkey server that "
-                    "is at least as new as the one that wrote it.");
+  return Status(
+      Code::kPreconditionFailed,
+      str_format("cannot read the RDB file {}{}\nThe file must be intact, and PATH must have a "
+                 "Redis or Valkey server that is at least as new as the one that wrote it.",
+                 path, problems));
 }
 
 Status RdbLoaderProcess::try_program(const std::string& program, RedisServerEndpoint& peer) {
-  const std::string log = directory_ + "/" + program + ".log";
+  const std::string log = str_format("{}/{}.log", directory_, program);
   const std::string socket = directory_ + "/socket";
   const Strings words = {program,    "--port",      "0",   "--unixsocket", socket, "--dir",
                          directory_, "--save",      "",    "--logfile",    log,    "--loglevel",

@@ -13,6 +13,7 @@
 #include <thread>
 #include <unordered_set>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/text.h"
 #include "kv/client/keyspaces.h"
@@ -66,8 +67,9 @@ Status missing_database_error(uint32_t number, const CopyEnd& target) {
     return Status(Code::kInvalidArgument, "Redis has no database " + text);
   }
   return Status(Code::kInvalidArgument,
-                "database " + text + " needs a keyspace of its own: import one database at " +
-                    "a time, as in redis://HOST/" + text + " --keyspace NAME");
+                str_format("database {} needs a keyspace of its own: import one database at a "
+                           "time, as in redis://HOST/{} --keyspace NAME",
+                           text, text));
 }
 
 // Copies the keys of one end to the other, and verifies the copy. With --follow, each key is in one
@@ -170,7 +172,7 @@ class DatabaseCopier {
   // The copy deletes a collection in the target before refilling it, and would thus destroy the
   // source. So this writes a probe key to the target, and checks whether it appears in the source.
   Status check_source_is_not_target(const Database& database) {
-    const std::string probe = "quorate-import-probe:" + std::to_string(std::random_device()());
+    const std::string probe = str_format("quorate-import-probe:{}", std::random_device()());
     RETURN_IF_ERROR(select(database));
     RETURN_IF_ERROR(target_.run_one({"SET", probe, "", "EX", "600"}));
     const Result<ReplyTree> found = source_.run_one({"EXISTS", probe});
@@ -259,10 +261,11 @@ class DatabaseCopier {
     }
     return Status(
         Code::kPreconditionFailed,
-        "--mirror would delete " + std::to_string(census.only_in_target) + " of the " +
-            std::to_string(census.only_in_target + census.in_both) + " keys in " + target_.label +
-            ", so nothing was changed. Check that " + source_.label +
-            " has the data, and that you have named the right keyspace; if so, add --force");
+        str_format(
+            "--mirror would delete {} of the {} keys in {}, so nothing was changed. Check that {} "
+            "has the data, and that you have named the right keyspace; if so, add --force",
+            census.only_in_target, census.only_in_target + census.in_both, target_.label,
+            source_.label));
   }
 
   // --follow deletes the keys that the source lacks, so it needs an empty target or --mirror.
@@ -283,7 +286,7 @@ class DatabaseCopier {
     for (const std::string& key : *target_keys) {
       const bool is_in_both = std::ranges::binary_search(*source_keys, key);
       if (is_in_both && !overwrites_) {
-        return already_exists_error("the key " + escape_for_terminal(key) + " of " + name);
+        return already_exists_error(str_format("the key {} of {}", escape_for_terminal(key), name));
       }
       ++(is_in_both ? census.in_both : census.only_in_target);
     }
@@ -291,8 +294,10 @@ class DatabaseCopier {
   }
 
   static Status already_exists_error(const std::string& what) {
-    return Status(Code::kAlreadyExists, what + " exists, so nothing was copied; use --mirror to " +
-                                            "replace everything, or --force to overwrite it");
+    return Status(Code::kAlreadyExists,
+                  str_format("{} exists, so nothing was copied; use --mirror to replace "
+                             "everything, or --force to overwrite it",
+                             what));
   }
 
   // ---- copying and comparing --------------------------------------------------------------------
@@ -567,9 +572,9 @@ class DatabaseCopier {
         round = end - begin;
       }
       if (end >= report_at && (rehearsal.count() > 0 || round > kReportInterval)) {
-        context_.io().error("quorate: " + format(end - previous_begin) +
-                            " behind; the final pause would now take about " +
-                            format(round + std::max(round, rehearsal)) + "\n");
+        context_.io().error(
+            str_format("quorate: {} behind; the final pause would now take about {}\n",
+                       format(end - previous_begin), format(round + std::max(round, rehearsal))));
         report_at = end + kReportInterval;
       }
       previous_begin = begin;
@@ -684,18 +689,17 @@ class DatabaseCopier {
     std::string line = "\r\x1b[K";
     if (total != 0) {
       const size_t filled_width = kWidth * done / total;
-      line += std::string(verb) + " [" + std::string(filled_width, '#') +
-              std::string(kWidth - filled_width, '.') + "] " + std::to_string(done) + " of " +
-              std::to_string(total) + " keys";
+      line += str_format("{} [{}{}] {} of {} keys", verb, std::string(filled_width, '#'),
+                         std::string(kWidth - filled_width, '.'), done, total);
     }
     context_.io().error(::isatty(STDERR_FILENO) == 1 ? line : "");
   }
 
   void print_about_key(const Database& database, const std::string& key, const std::string& text) {
     constexpr size_t kShownBytes = 200;
-    context_.io().error("quorate: database " + std::to_string(database.source) + ", key '" +
-                        escape_for_terminal(key.substr(0, kShownBytes)) +
-                        "': " + escape_for_terminal(text) + "\n");
+    context_.io().error(str_format("quorate: database {}, key '{}': {}\n", database.source,
+                                   escape_for_terminal(key.substr(0, kShownBytes)),
+                                   escape_for_terminal(text)));
   }
 
   // Reports a collection that was copied, but that an application may fail to read as a whole.
@@ -704,7 +708,7 @@ class DatabaseCopier {
         !database.large_keys.insert(key).second) {
       return;
     }
-    std::string text = "warning: it has " + std::to_string(bytes >> 20) + " MiB, so ";
+    std::string text = str_format("warning: it has {} MiB, so ", bytes >> 20);
     if (bytes > limits::kRedisReadReplyBytesMax) {
       text += "it can only be read in pages";
     } else {
@@ -718,7 +722,8 @@ class DatabaseCopier {
   // running, it skips keys that have changed again, because those are expected to differ.
   void print_failures() {
     for (const auto& [name, reason] : library_failures_) {
-      context_.io().error("quorate: library " + escape_for_terminal(name) + ": " + reason + "\n");
+      context_.io().error(
+          str_format("quorate: library {}: {}\n", escape_for_terminal(name), reason));
     }
     for (const Database& database : databases_) {
       for (const auto& [key, reason] : database.failures) {
@@ -761,10 +766,10 @@ std::string dry_run_summary(const CommandContext& context, const DatabaseCopier&
                                         {"libraries", copier.libraries},
                                         {"deleted_libraries", copier.deleted_libraries}});
   }
-  std::string text = "dry run, nothing changed: " + std::to_string(in_source) + " keys copied";
+  std::string text = str_format("dry run, nothing changed: {} keys copied", in_source);
   const auto add = [&text](uint64_t count, const char* what) {
     if (count != 0) {
-      text += ", " + std::to_string(count) + what;
+      text += str_format(", {}{}", count, what);
     }
   };
   add(in_both, " of them overwritten");
@@ -790,18 +795,18 @@ ExitCode run_copier(CommandContext& context, DatabaseCopier& copier) {
                                      {"failed", copier.failed}};
   std::string text = pluralize(copier.copied, "key");
   if (copier.libraries != 0) {
-    text += " and " + std::to_string(copier.libraries) + " libraries";
+    text += str_format(" and {} libraries", copier.libraries);
   }
   text += " copied";
   if (copier.deleted != 0) {
-    text += ", " + std::to_string(copier.deleted) + " deleted";
+    text += str_format(", {} deleted", copier.deleted);
   }
   if (context.json()) {
     context.print(json::serialize(summary_json) + "\n");
   } else if (copier.failed == 0) {
-    context.print("ok, " + text + "; both sides are the same\n");
+    context.print(str_format("ok, {}; both sides are the same\n", text));
   } else {
-    context.print(text + "; " + std::to_string(copier.failed) + " could not be copied or differ\n");
+    context.print(str_format("{}; {} could not be copied or differ\n", text, copier.failed));
   }
   return copier.failed == 0 ? ExitCode::kDone : ExitCode::kRefused;
 }
@@ -900,8 +905,9 @@ Status export_resp(CommandContext& context, const ExportOutput& output, uint64_t
       RETURN_IF_ERROR(read_keys(*source, keys, sink));
       const auto failure = sink.failures.begin();
       if (!sink.failures.empty()) {
-        return Status(Code::kPreconditionFailed,
-                      "the key " + escape_for_terminal(failure->first) + ": " + failure->second);
+        return Status(
+            Code::kPreconditionFailed,
+            str_format("the key {}: {}", escape_for_terminal(failure->first), failure->second));
       }
       return Status::success();
     };

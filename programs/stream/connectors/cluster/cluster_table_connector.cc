@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "clients/cpp/reply.h"
 #include "programs/stream/connectors/cluster/queue_reader_lock.h"
@@ -197,15 +198,14 @@ class RedisKeySink final : public Sink {
     }
     if (!has_identity) {
       return Status(Code::kInvalidArgument,
-                    std::string("the key of a row is NULL or empty") +
-                        (identity_columns == 1 ? "" : ", or its member is NULL") +
-                        ". Exclude such rows with WHERE");
+                    str_format("the key of a row is NULL or empty{}. Exclude such rows with WHERE",
+                               identity_columns == 1 ? "" : ", or its member is NULL"));
     }
     for (auto& [name, values] : rows) {
       if (!Reader(name).bytes().starts_with(encoding_.prefix)) {
-        return Status(Code::kInvalidArgument, "each key must begin with " +
-                                                  sql_literal(encoding_.prefix) +
-                                                  ", the prefix in the option 'key'");
+        return Status(Code::kInvalidArgument,
+                      str_format("each key must begin with {}, the prefix in the option 'key'",
+                                 sql_literal(encoding_.prefix)));
       }
       buffer_row(std::move(name), std::move(values));
     }
@@ -278,8 +278,9 @@ class RedisKeySink final : public Sink {
       status = send_with(&RedisKeySink::write_member);
     }
     if (status.code() == Code::kQuotaExceeded) {
-      return status.with_message("the keyspace of table " + table_ + " is full: " +
-                                 status.message() + ". The job continues when there is room");
+      return status.with_message(
+          str_format("the keyspace of table {} is full: {}. The job continues when there is room",
+                     table_, status.message()));
     }
     return status;
   }
@@ -297,10 +298,11 @@ class RedisKeySink final : public Sink {
 // for integers and decimals from 2^53 on, which could be rounded. NaN must be caught before the row
 // is checkpointed: ZADD rejects it, so the saved row would fail the job again after every restart.
 std::string exact_score(const std::string& score) {
-  return "CASE WHEN isnan(" + score + "::DOUBLE) THEN error('a score must not be NaN') WHEN abs(" +
-         score + "::DOUBLE) >= 9007199254740992 AND typeof(" + score +
-         ") NOT IN ('DOUBLE', 'FLOAT') THEN error('the score ' || " + score +
-         " || ' is too large to be stored exactly') ELSE " + score + "::DOUBLE END";
+  return str_format(
+      "CASE WHEN isnan({}::DOUBLE) THEN error('a score must not be NaN') WHEN abs({}::DOUBLE) >= "
+      "9007199254740992 AND typeof({}) NOT IN ('DOUBLE', 'FLOAT') THEN error('the score ' || {} || "
+      "' is too large to be stored exactly') ELSE {}::DOUBLE END",
+      score, score, score, score, score);
 }
 
 // Returns the SELECT list that converts a row to the strings that RedisKeySink writes (see
@@ -313,10 +315,10 @@ std::string encoding_select_list(const kernel::ConnectorTable& table,
     return ", '=' || (" + value + ")::VARCHAR";
   };
   const auto unless_deleted = [&](const std::string& value) {
-    return tag_not_null(columns.back().is_retraction_flag
-                            ? "CASE WHEN NOT " + std::string(kernel::kDeletedColumn) + " THEN " +
-                                  value + " END"
-                            : value);
+    return tag_not_null(
+        columns.back().is_retraction_flag
+            ? str_format("CASE WHEN NOT {} THEN {} END", kernel::kDeletedColumn, value)
+            : value);
   };
   const std::string connector = option(table, "connector");
   if (connector == "sorted_set") {
@@ -342,9 +344,9 @@ Status check_no_eviction(Client& client, const kernel::ConnectorTable& table) {
   const auto policy = client.command({"CONFIG", "GET", "maxmemory-policy"}).wait();
   if (policy.ok() && !policy->items.empty() && policy->items.back().text.starts_with("allkeys")) {
     return Status(Code::kInvalidArgument,
-                  "table " + table.name +
-                      ": its keyspace evicts keys, so the sorted set could "
-                      "lose members. Set the option 'keyspace' to a keyspace without eviction");
+                  str_format("table {}: its keyspace evicts keys, so the sorted set could lose "
+                             "members. Set the option 'keyspace' to a keyspace without eviction",
+                             table.name));
   }
   if (policy.status().code() != Code::kPermissionDenied) {
     return policy.status();
@@ -360,11 +362,11 @@ Result<std::unique_ptr<Sink>> open_key_sink(Client& client, const Fence& fence,
   const std::string ttl = option(table, "ttl");
   if (!ttl.empty() && (!parse_whole_number(ttl, seconds) || seconds == 0)) {
     return Status(Code::kInvalidArgument,
-                  "table " + table.name + ": the option ttl must be a number of seconds");
+                  str_format("table {}: the option ttl must be a number of seconds", table.name));
   }
   RedisKeySink::RowEncoding encoding{.ttl = Duration::seconds(seconds)};
   auto encoder = engine.compile(
-      columns, "SELECT " + encoding_select_list(table, columns, encoding) + " FROM edge");
+      columns, str_format("SELECT {} FROM edge", encoding_select_list(table, columns, encoding)));
   RETURN_IF_ERROR(encoder);
   encoding.encoder = std::move(*encoder);
   if (columns.back().is_retraction_flag) {
@@ -614,14 +616,14 @@ class RedisStreamWriter {
 
   [[nodiscard]] Status lost_counter_error(uint64_t sequence) const {
     const std::string set_command =
-        "HSET " + counters_key_ + " " + std::to_string(sequence / kSequencesPerWriter);
-    return Status(Code::kPreconditionFailed,
-                  "the job cannot tell whether the stream " + key_ +
-                      " has the rows of its last checkpoint, because the deduplication counter "
-                      "was deleted or evicted. Before you resume the job, run `" +
-                      set_command + " " + std::to_string(sequence % kSequencesPerWriter) +
-                      "` to write these rows, or `" + set_command + " " +
-                      std::to_string(kSequencesPerWriter) + "` to skip them");
+        str_format("HSET {} {}", counters_key_, sequence / kSequencesPerWriter);
+    return Status(
+        Code::kPreconditionFailed,
+        str_format("the job cannot tell whether the stream {} has the rows of its last checkpoint, "
+                   "because the deduplication counter was deleted or evicted. Before you resume "
+                   "the job, run `{} {}` to write these rows, or `{} {}` to skip them",
+                   key_, set_command, sequence % kSequencesPerWriter, set_command,
+                   kSequencesPerWriter));
   }
 
   Client& client_;
@@ -731,7 +733,7 @@ Result<Client*> ClusterTableConnector::client_of(const std::string& keyspace) {
     // Check the keyspace now. A wrong name would otherwise fail only when the first rows are
     // written.
     if (const Status status = (*client)->command({"PING"}).wait().status(); !status.ok()) {
-      return status.with_message("keyspace " + keyspace + ": " + status.message());
+      return status.with_message(str_format("keyspace {}: {}", keyspace, status.message()));
     }
     keyspace_clients_[keyspace] = std::move(*client);
   }
@@ -756,9 +758,11 @@ Result<kernel::ExternalFunctions::Values> ClusterTableConnector::look_up(
     }
     for (const std::optional<Entry>& entry : *entries) {
       if (entry && entry->is_collection()) {
-        return Status(Code::kInvalidArgument,
-                      "get_key(): the key " + escape_if_binary(keys[values.size()]) + " holds a " +
-                          entry->type + ", and only strings can be read. Store it as JSON");
+        return Status(
+            Code::kInvalidArgument,
+            str_format(
+                "get_key(): the key {} holds a {}, and only strings can be read. Store it as JSON",
+                escape_if_binary(keys[values.size()]), entry->type));
       }
       values.push_back(entry ? std::optional(escape_if_binary(entry->value)) : std::nullopt);
     }

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/crc.h"
+#include "base/format.h"
 
 namespace quorate::stream {
 namespace {
@@ -87,11 +88,11 @@ Status QueueReaderLock::acquire() {
     RETURN_IF_ERROR(holder);
     const std::string reader = holder->substr(0, holder->rfind('#'));
     if (std::chrono::steady_clock::now() > deadline) {
-      return Status(
-          Code::kAlreadyExists,
-          "the queue " + queue_ + " is read by " + reader +
-              ", and two readers would each get only some of the messages. Put the queries "
-              "into one job, or use a Redis stream, which any number of jobs can read");
+      return Status(Code::kAlreadyExists,
+                    str_format("the queue {} is read by {}, and two readers would each get only "
+                               "some of the messages. Put the queries into one job, or use a Redis "
+                               "stream, which any number of jobs can read",
+                               queue_, reader));
     }
     if (has_ended(reader)) {
       (void)client_.write({"LOCK.RELEASE", lock_, *holder, "COUNT", "0"}).wait();
@@ -144,10 +145,10 @@ Status QueueReaderLock::remove_delivery_limit() {
     return Status::success();
   }
   return status.with_message(
-      "each restart redelivers messages, which would turn them into dead letters, "
-      "and the job lacks the permission to remove the queue's delivery limit. "
-      "Run: quorate queue configure " +
-      queue_ + " --deliveries-max 0");
+      str_format("each restart redelivers messages, which would turn them into dead letters, and "
+                 "the job lacks the permission to remove the queue's delivery limit. Run: quorate "
+                 "queue configure {} --deliveries-max 0",
+                 queue_));
 }
 
 }  // namespace quorate::stream

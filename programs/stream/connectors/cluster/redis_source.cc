@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/decoder.h"
@@ -154,11 +155,12 @@ class RedisStreamSource final : public Source {
             .read({"EVAL_RO", kReadScript, "1", key_, last_id_, stop_id_, std::to_string(count)}, 3)
             .wait();
     if (!reply.ok()) {
-      return reply.status().with_message("the stream " + key_ + ": " + reply.status().message());
+      return reply.status().with_message(
+          str_format("the stream {}: {}", key_, reply.status().message()));
     }
     std::vector<Reply>& parts = reply->items;
     if (parts.size() != 5) {
-      return Status(Code::kCorrupted, "the stream " + key_ + ": unexpected response");
+      return Status(Code::kCorrupted, str_format("the stream {}: unexpected response", key_));
     }
     return StreamPage{static_cast<uint64_t>(parts[0].integer),
                       static_cast<uint64_t>(parts[1].integer), std::move(parts[2].text),
@@ -188,12 +190,13 @@ class RedisStreamSource final : public Source {
          entries_read_ + fetched_count < std::min(page->entries_added, stop_count_))) {
       return Status(
           Code::kNotFound,
-          "entries of the stream " + key_ + " after " + last_id_ +
-              " were trimmed or deleted before the job read them, or the stream was "
-              "replaced. To accept the loss, empty the sinks, and submit the script under a new "
-              "name, without --from. The new job reads the remaining entries. If a sink is a Kafka "
-              "topic with a key, use a new topic. With `quorate stream run`, use new sinks and a "
-              "new checkpoint directory");
+          str_format(
+              "entries of the stream {} after {} were trimmed or deleted before the job read them, "
+              "or the stream was replaced. To accept the loss, empty the sinks, and submit the "
+              "script under a new name, without --from. The new job reads the remaining entries. "
+              "If a sink is a Kafka topic with a key, use a new topic. With `quorate stream run`, "
+              "use new sinks and a new checkpoint directory",
+              key_, last_id_));
     }
     create_revision_ = page->create_revision;
     return page;

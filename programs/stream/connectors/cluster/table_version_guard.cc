@@ -6,6 +6,7 @@
 
 #include "base/codec.h"
 #include "base/crc.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/text.h"
 #include "programs/stream/connectors/kafka/client.h"
@@ -143,12 +144,13 @@ std::string override_command(const std::string& keyspace, const std::string& fie
 
 Status version_error(const std::string& table, const Status& status) {
   if (status.code() == Code::kResourceExhausted || status.code() == Code::kQuotaExceeded) {
-    return Status(Code::kQuotaExceeded, "the keys of table " + table +
-                                            " have no room: " + status.message() +
-                                            ". The job continues when there is room");
+    return Status(
+        Code::kQuotaExceeded,
+        str_format("the keys of table {} have no room: {}. The job continues when there is room",
+                   table, status.message()));
   }
-  return status.with_message("table " + table + " needs the key " + kVersionMarksKey + ": " +
-                             status.message());
+  return status.with_message(
+      str_format("table {} needs the key {}: {}", table, kVersionMarksKey, status.message()));
 }
 
 }  // namespace
@@ -281,11 +283,13 @@ Status TableVersionGuard::restore(std::string_view saved, bool accepts_edits) {
       } else if (!accepts_edits && !is_same &&
                  first_word(declared_version.table_identity) ==
                      first_word(version.table_identity)) {
-        return Status(Code::kPreconditionFailed,
-                      "the table " + *declared_version.tables.begin() +
-                          " has changed its destination, key or values since the checkpoint, so "
-                          "its earlier rows would be missing or stale. Undo the change, or empty "
-                          "the sinks and submit the script under a new name, without --from");
+        return Status(
+            Code::kPreconditionFailed,
+            str_format(
+                "the table {} has changed its destination, key or values since the checkpoint, so "
+                "its earlier rows would be missing or stale. Undo the change, or empty the sinks "
+                "and submit the script under a new name, without --from",
+                *declared_version.tables.begin()));
       }
     }
   }
@@ -387,8 +391,8 @@ Result<TableVersionGuard::Changes> TableVersionGuard::plan_claim() {
     const auto mismatch = find_mismatch(version, *fields);
     RETURN_IF_ERROR(mismatch);
     if (!mismatch->empty()) {
-      mismatches += "\n  table " + *version.tables.begin() + ": " + *mismatch + ": " +
-                    override_command(version.keyspace, version.field, kAcceptedMark);
+      mismatches += str_format("\n  table {}: {}: {}", *version.tables.begin(), *mismatch,
+                               override_command(version.keyspace, version.field, kAcceptedMark));
     }
   }
   if (mismatches.empty()) {
@@ -459,11 +463,11 @@ Status TableVersionGuard::check_owner(const VersionMark& version, const std::str
   const auto client = client_of_("");
   RETURN_IF_ERROR(client);
   const auto job = send_request(**client, verbs::Info{name, pool}).wait();
-  const std::string in_use_message =
-      "table " + *version.tables.begin() + " is in use by the job " + name + " of the pool " + pool;
+  const std::string in_use_message = str_format("table {} is in use by the job {} of the pool {}",
+                                                *version.tables.begin(), name, pool);
   if (!job.ok() && job.status().code() != Code::kNotFound) {
-    return job.status().with_message(in_use_message +
-                                     ", whose status is unknown: " + job.status().message());
+    return job.status().with_message(
+        str_format("{}, whose status is unknown: {}", in_use_message, job.status().message()));
   }
   const bool has_ended = !job.ok() || !is_active(job->job_status.state);
   if (has_ended ||
@@ -476,23 +480,21 @@ Status TableVersionGuard::check_owner(const VersionMark& version, const std::str
     }
     // A fencing token can block the earlier job's writes only if it is an ended job of our pool. So
     // ask the user to make sure that its workers are gone, and then to clear the table's owner.
-    return Status(
-        Code::kPreconditionFailed,
-        "a suspended worker of the earlier job " + name + " of the pool " + pool +
-            " could still overwrite keys.\nMake sure that no such worker exists, run this "
-            "command, and start or resume this job.\n  table " +
-            *version.tables.begin() + ": " +
-            override_command(version.keyspace, field, first_word(value)));
+    return Status(Code::kPreconditionFailed,
+                  str_format("a suspended worker of the earlier job {} of the pool {} could still "
+                             "overwrite keys.\nMake sure that no such worker exists, run this "
+                             "command, and start or resume this job.\n  table {}: {}",
+                             name, pool, *version.tables.begin(),
+                             override_command(version.keyspace, field, first_word(value))));
   }
   return Status(
       Code::kPreconditionFailed,
-      in_use_message +
-          ". To replace that job, cancel it, and submit this script under a new name with "
-          "--from " +
-          name +
-          (version.keys ? ". To run both, give their keys different constant prefixes, and "
-                          "start without --from"
-                        : ""));
+      str_format("{}. To replace that job, cancel it, and submit this script under a new name with "
+                 "--from {}{}",
+                 in_use_message, name,
+                 version.keys ? ". To run both, give their keys different constant prefixes, and "
+                                "start without --from"
+                              : ""));
 }
 
 // Prevents a suspended worker of the ended job `job` from waking up and writing stale rows. This
@@ -513,7 +515,8 @@ Status TableVersionGuard::fence_off(const VersionMark& version, const std::strin
     status = (*client)->remove(key, &fence).wait().status();
   }
   if (map_fence_error(status).code() == Code::kLeaseLost) {
-    return Status(Code::kUnavailable, "the job " + job + " was resumed while this job started");
+    return Status(Code::kUnavailable,
+                  str_format("the job {} was resumed while this job started", job));
   }
   return status;
 }
@@ -550,11 +553,11 @@ Result<std::string> TableVersionGuard::find_mismatch(const VersionMark& version,
   if (!key.ok() || key->empty()) {
     return key;
   }
-  return "the key " + escape_if_binary(*key) + " already exists" +
-         (version.keys->prefix.empty()
-              ? " (the whole keyspace must be empty, unless the option 'key' "
-                "begins with a constant prefix)"
-              : "");
+  return str_format("the key {} already exists{}", escape_if_binary(*key),
+                    version.keys->prefix.empty()
+                        ? " (the whole keyspace must be empty, unless the option 'key' "
+                          "begins with a constant prefix)"
+                        : "");
 }
 
 }  // namespace quorate::stream

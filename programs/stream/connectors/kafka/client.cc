@@ -5,6 +5,7 @@
 #include <cstdlib>
 #include <iostream>
 
+#include "base/format.h"
 #include "programs/stream/connectors/options.h"
 
 namespace quorate::stream::kafka {
@@ -52,8 +53,10 @@ Result<Settings> all_settings(const kernel::ConnectorTable& table, rd_kafka_type
     // silently: a sink needs its own consumer group, whose offset counts the records it has
     // written.
     if (found != merged->end() && found->second != value && name != "group.id") {
-      return Status(Code::kInvalidArgument, "table " + table.name + ": the Kafka setting " + name +
-                                                " cannot be changed, because the job sets it");
+      return Status(
+          Code::kInvalidArgument,
+          str_format("table {}: the Kafka setting {} cannot be changed, because the job sets it",
+                     table.name, name));
     }
   }
   if (type == RD_KAFKA_PRODUCER) {
@@ -85,7 +88,7 @@ Result<ClientHandle> connect(const kernel::ConnectorTable& table, rd_kafka_type_
   RETURN_IF_ERROR(merged);
   char error_text[512] = {};
   const auto config_error = [&] {
-    return Status(Code::kInvalidArgument, "table " + table.name + ": " + error_text);
+    return Status(Code::kInvalidArgument, str_format("table {}: {}", table.name, error_text));
   };
   std::unique_ptr<rd_kafka_conf_t, HandleDeleter<rd_kafka_conf_destroy>> config(
       rd_kafka_conf_new());
@@ -157,7 +160,7 @@ Status kafka_error(const kernel::ConnectorTable& table, rd_kafka_resp_err_t erro
   } else if (is_one_of(kUnknownTopicErrors)) {
     code = Code::kTimeout;
   }
-  return {code, "table " + table.name + ", topic " + topic_of(table) + ": " + std::string(text)};
+  return {code, str_format("table {}, topic {}: {}", table.name, topic_of(table), text)};
 }
 
 }  // namespace quorate::stream::kafka

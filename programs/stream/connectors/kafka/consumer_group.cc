@@ -4,6 +4,8 @@
 #include <iostream>
 #include <utility>
 
+#include "base/format.h"
+
 namespace quorate::stream::kafka {
 namespace {
 
@@ -48,9 +50,10 @@ void ConsumerGroup::await_commit(int timeout_millis) {
   is_committing_ = false;
   const rd_kafka_resp_err_t error = rd_kafka_event_error(result.get());
   if (std::exchange(last_error_, error) != error && error != RD_KAFKA_RESP_ERR_NO_ERROR) {
-    std::cerr << "quorate stream: cannot commit the offsets of " + topic_ +
-                     " to the consumer group, which must have no other members: " +
-                     rd_kafka_err2str(error) + "\n";
+    std::cerr << str_format(
+        "quorate stream: cannot commit the offsets of {} to the consumer group, which must have no "
+        "other members: {}\n",
+        topic_, rd_kafka_err2str(error));
   }
 }
 

@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/assert.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/sink.h"
@@ -24,8 +25,8 @@ std::string_view without_marker(std::string_view field) {
 
 // Returns SQL for the bytes of a BLOB, or for the UTF-8 text of any other value.
 std::string bytes_sql(const std::string& value) {
-  return "CASE WHEN typeof(" + value + ") = 'BLOB' THEN (" + value + ")::BLOB ELSE encode((" +
-         value + ")::VARCHAR) END";
+  return str_format("CASE WHEN typeof({}) = 'BLOB' THEN ({})::BLOB ELSE encode(({})::VARCHAR) END",
+                    value, value, value);
 }
 
 std::string field_sql(const kernel::ConnectorTable& table, const std::string& value) {
@@ -40,13 +41,16 @@ std::string metadata_sql(const kernel::ConnectorTable& table) {
   if (const std::string time = option(table, "timestamp"); !time.empty()) {
     // librdkafka would replace the time 0 by the current one.
     const std::string millis = "epoch_ms((" + time + ")::TIMESTAMP)";
-    sql += ", CASE WHEN " + millis + " <= 0 THEN error('the timestamp of a message must be " +
-           "after the start of 1970') ELSE " + millis + " END";
+    sql += str_format(
+        ", CASE WHEN {} <= 0 THEN error('the timestamp of a message must be after the start of "
+        "1970') ELSE {} END",
+        millis, millis);
   }
   if (const std::string headers = option(table, "headers"); !headers.empty()) {
-    sql += ", array_to_string(list_transform(map_entries(" + headers +
-           "), lambda header: concat(',', base64(" + bytes_sql("header.key") + "), ':' || base64(" +
-           bytes_sql("header.value") + "))), '')";
+    sql += str_format(
+        ", array_to_string(list_transform(map_entries({}), lambda header: concat(',', base64({}), "
+        "':' || base64({}))), '')",
+        headers, bytes_sql("header.key"), bytes_sql("header.value"));
   }
   return sql + ")";
 }
@@ -108,7 +112,7 @@ Result<RecordEncoder> RecordEncoder::make(kernel::Engine& engine,
   if (table.options.contains("timestamp") || table.options.contains("headers")) {
     fields = metadata_sql(table) + ", " + fields;
   }
-  auto chain = engine.compile(columns, "SELECT " + fields + " FROM edge");
+  auto chain = engine.compile(columns, str_format("SELECT {} FROM edge", fields));
   RETURN_IF_ERROR(chain);
   return RecordEncoder(std::move(*chain));
 }

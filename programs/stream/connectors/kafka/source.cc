@@ -12,6 +12,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/decoder.h"
@@ -140,8 +141,9 @@ class KafkaSource final : public Source {
     uint32_t idle_seconds = kIdleSeconds;
     if (const std::string text = option(table_, "idle");
         !text.empty() && !parse_whole_number(text, idle_seconds)) {
-      return Status(Code::kInvalidArgument,
-                    "table " + table_.name + ": the option 'idle' must be a number of seconds");
+      return Status(
+          Code::kInvalidArgument,
+          str_format("table {}: the option 'idle' must be a number of seconds", table_.name));
     }
     idle_timeout_ = std::chrono::seconds(idle_seconds);
     is_bounded_ = option(table_, "stop") == "latest";
@@ -156,8 +158,8 @@ class KafkaSource final : public Source {
     const Status discovery = discover_partitions(kTimeoutMillis);
     // A producer may create the topic later. Its partitions are then read from the beginning.
     if (is_topic_missing_ && !is_bounded_) {
-      std::cerr << "quorate stream: waiting for the topic " + topic_of(table_) +
-                       ", which does not exist yet\n";
+      std::cerr << str_format(
+          "quorate stream: waiting for the topic {}, which does not exist yet\n", topic_of(table_));
       return Status::success();
     }
     RETURN_IF_ERROR(discovery);
@@ -230,7 +232,7 @@ class KafkaSource final : public Source {
   std::vector<PartitionWatermark> partitions() const override {
     std::vector<PartitionWatermark> active;
     if (is_topic_missing_) {
-      active.push_back({"waits until the topic " + topic_of(table_) + " exists"});
+      active.push_back({str_format("waits until the topic {} exists", topic_of(table_))});
     }
     for (const auto& [id, partition] : partitions_) {
       if (!partition.is_finished() && !is_partition_idle(partition)) {
@@ -309,8 +311,9 @@ class KafkaSource final : public Source {
   Status check_start() const override {
     if (starts_at_group() && !is_resumed_ && !has_start_offset_) {
       return Status(Code::kInvalidArgument,
-                    "start = 'group', but the consumer group has no offset in the topic " +
-                        topic_of(table_) + ". Check the setting group.id, or use another start");
+                    str_format("start = 'group', but the consumer group has no offset in the topic "
+                               "{}. Check the setting group.id, or use another start",
+                               topic_of(table_)));
     }
     return Status::success();
   }
@@ -358,7 +361,8 @@ class KafkaSource final : public Source {
       }
     }
     if (!reader.done()) {
-      return Status(Code::kCorrupted, "the position in topic " + topic_of(table_) + " is damaged");
+      return Status(Code::kCorrupted,
+                    str_format("the position in topic {} is damaged", topic_of(table_)));
     }
     return saved;
   }
@@ -426,8 +430,8 @@ class KafkaSource final : public Source {
         next_discovery_at_ += kDiscoveryInterval;
       }
       return kafka_error(table_, error,
-                         "no broker of " + option(table_, "brokers") + " responds (" +
-                             rd_kafka_err2str(error) + ")");
+                         str_format("no broker of {} responds ({})", option(table_, "brokers"),
+                                    rd_kafka_err2str(error)));
     }
     const std::unique_ptr<const rd_kafka_metadata_t, HandleDeleter<rd_kafka_metadata_destroy>>
         metadata(found);
@@ -612,14 +616,14 @@ class KafkaSource final : public Source {
     RETURN_IF_ERROR(ends);
     const std::string name = topic_of(table_) + "[" + std::to_string(id) + "]";
     if (offset > ends->at(id)) {
-      return {Code::kNotFound, "table " + table_.name + ": the job has read " + name +
-                                   " up to offset " + std::to_string(offset) + ", but it ends at " +
-                                   std::to_string(ends->at(id)) +
-                                   ". The topic was created again, or has lost messages"};
+      return {Code::kNotFound,
+              str_format("table {}: the job has read {} up to offset {}, but it ends at {}. The "
+                         "topic was created again, or has lost messages",
+                         table_.name, name, offset, ends->at(id))};
     }
-    return {Code::kNotFound, "table " + table_.name + ": the broker has deleted messages of " +
-                                 name + " that were not read yet, from offset " +
-                                 std::to_string(offset) + " on"};
+    return {Code::kNotFound, str_format("table {}: the broker has deleted messages of {} that were "
+                                        "not read yet, from offset {} on",
+                                        table_.name, name, offset)};
   }
 
   kernel::Engine& engine_;

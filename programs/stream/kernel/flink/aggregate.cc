@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <map>
 
+#include "base/format.h"
 #include "programs/stream/kernel/time_column_tracker.h"
 
 namespace quorate::stream::kernel {
@@ -43,25 +44,25 @@ const std::map<std::string, FlinkArgMinMaxOptions> kFlinkArgMinMaxFunctions = {
 FlinkField add_argument(FlinkRelation& rows, const std::string& condition,
                         const FlinkField& value) {
   rows.flush();
-  return rows.add("CASE WHEN " + condition + " THEN " + value.name + " END", value.type);
+  return rows.add(str_format("CASE WHEN {} THEN {} END", condition, value.name), value.type);
 }
 
 // Converts a value to the type in which it is summed.
 FlinkField summand_of(const std::string& value, const duckdb::LogicalType& type) {
   if (type.id() == duckdb::LogicalTypeId::BOOLEAN) {
-    return {"CAST(" + value + " AS BIGINT)", "BIGINT"};
+    return {str_format("CAST({} AS BIGINT)", value), "BIGINT"};
   }
   uint8_t width = 0;
   uint8_t scale = 0;
   (void)type.GetDecimalProperties(width, scale);
   const std::string wide_type = "DECIMAL(38, " + std::to_string(scale) + ")";
   if (width + kSumHeadroomDigits <= 38) {
-    return {"CAST(" + value + " AS " + wide_type + ")", wide_type};
+    return {str_format("CAST({} AS {})", value, wide_type), wide_type};
   }
   const auto narrow_type =
       duckdb::LogicalType::DECIMAL(std::max<uint8_t>(38 - kSumHeadroomDigits, scale), scale);
-  return {"CAST(" + flink_call("cast", flink_descriptor(narrow_type), {value}) + " AS " +
-              wide_type + ")",
+  return {str_format("CAST({} AS {})", flink_call("cast", flink_descriptor(narrow_type), {value}),
+                     wide_type),
           wide_type};
 }
 
@@ -111,7 +112,7 @@ std::optional<FlinkCall> as_arg_min_max(FlinkRelation& rows,
     orders.push_back({rows.ensure_field(value), has_modifier("DESC"), has_modifier("FIRST")});
   }
   if (sort_key == nullptr) {
-    options.condition += " AND " + orders[0].field.name + " IS NOT NULL";
+    options.condition += str_format(" AND {} IS NOT NULL", orders[0].field.name);
   }
   return translate_arg_min_max(rows, *call.GetChildren()[0], orders, options);
 }
@@ -182,7 +183,8 @@ FlinkCall translate_arg_min_max(FlinkRelation& rows, const duckdb::Expression& v
   FlinkRow row;
   (void)row.add(field.name, value.GetReturnType());
   const std::string condition =
-      options.condition + (options.ignores_nulls ? " AND " + field.name + " IS NOT NULL" : "");
+      options.condition +
+      (options.ignores_nulls ? str_format(" AND {} IS NOT NULL", field.name) : "");
   return {.function = options.is_first ? "MIN(" : "MAX(",
           .argument = add_argument(rows, condition, {text + row.encoded(), "STRING"}),
           .type = field.type,

@@ -3,6 +3,7 @@
 
 #include <duckdb/planner/expression/bound_between_expression.hpp>
 
+#include "base/format.h"
 #include "programs/stream/kernel/function_statement.h"
 #include "programs/stream/kernel/program_body.h"
 #include "programs/stream/kernel/time_column_tracker.h"
@@ -182,9 +183,10 @@ class NativeTranslator {
   [[nodiscard]] std::string translate_case(const duckdb::BoundCaseExpression& expression) const {
     std::string text = "(CASE";
     for (const duckdb::BoundCaseCheck& check : expression.CaseChecks()) {
-      text += " WHEN " + translate(*check.when_expr) + " THEN " + translate(*check.then_expr);
+      text +=
+          str_format(" WHEN {} THEN {}", translate(*check.when_expr), translate(*check.then_expr));
     }
-    return text + " ELSE " + translate(expression.Else()) + " END)";
+    return str_format("{} ELSE {} END)", text, translate(expression.Else()));
   }
 
   [[nodiscard]] std::string translate_function(const duckdb::BoundFunctionExpression& call) const {
@@ -201,13 +203,11 @@ class NativeTranslator {
     }
     if (call.GetExpressionType() == duckdb::ExpressionType::COMPARE_BETWEEN) {
       const duckdb::Expression& input = Between::Input(call);
-      return "(" +
-             translate_comparison(Between::LowerComparisonType(call), input,
-                                  Between::LowerBound(call)) +
-             " AND " +
-             translate_comparison(Between::UpperComparisonType(call), input,
-                                  Between::UpperBound(call)) +
-             ")";
+      return str_format("({} AND {})",
+                        translate_comparison(Between::LowerComparisonType(call), input,
+                                             Between::LowerBound(call)),
+                        translate_comparison(Between::UpperComparisonType(call), input,
+                                             Between::UpperBound(call)));
     }
     if (name == "stream_window_begin") {
       return flink_floor(translate(*children[0]), flink_duration(*children[1]));
@@ -230,8 +230,8 @@ class NativeTranslator {
       return flink_call(prefix + call.Function().GetName().GetIdentifierName(),
                         flink_descriptor(call.GetReturnType()), arguments);
     }
-    return "CAST(" + fill_template(mapping.sql, arguments) + " AS " +
-           flink_type_of(call.GetReturnType()) + ")";
+    return str_format("CAST({} AS {})", fill_template(mapping.sql, arguments),
+                      flink_type_of(call.GetReturnType()));
   }
 
   [[nodiscard]] std::string translate_struct_extract(
@@ -254,7 +254,7 @@ class NativeTranslator {
     const duckdb::LogicalType& type = call.GetReturnType();
     const std::string codes = {type_code(child.GetReturnType()), type_code(type)};
     if (is_listed_in(kFlinkCasts, codes) || codes == "ss") {
-      return "CAST(" + translate(child) + " AS " + flink_type_of(type) + ")";
+      return str_format("CAST({} AS {})", translate(child), flink_type_of(type));
     }
     if (!is_listed_in(kJavaCasts, codes)) {
       throw NeedsDuckDb();
@@ -313,13 +313,14 @@ class NativeTranslator {
     switch (expression.GetExpressionType()) {
       case CONJUNCTION_AND: return joined(" AND ");
       case CONJUNCTION_OR: return joined(" OR ");
-      case OPERATOR_NOT: return "(NOT " + joined("") + ")";
-      case OPERATOR_IS_NULL: return "(" + joined("") + " IS NULL)";
-      case OPERATOR_IS_NOT_NULL: return "(" + joined("") + " IS NOT NULL)";
+      case OPERATOR_NOT: return str_format("(NOT {})", joined(""));
+      case OPERATOR_IS_NULL: return str_format("({} IS NULL)", joined(""));
+      case OPERATOR_IS_NOT_NULL: return str_format("({} IS NOT NULL)", joined(""));
       case OPERATOR_COALESCE: return "COALESCE" + joined(", ");
       case COMPARE_IN: return translate_in(expression.Cast<duckdb::BoundOperatorExpression>());
       case COMPARE_NOT_IN:
-        return "(NOT " + translate_in(expression.Cast<duckdb::BoundOperatorExpression>()) + ")";
+        return str_format("(NOT {})",
+                          translate_in(expression.Cast<duckdb::BoundOperatorExpression>()));
       case OPERATOR_TRY:
         return translate_try(*expression.Cast<duckdb::BoundOperatorExpression>().GetChildren()[0]);
       default: throw NeedsDuckDb();
@@ -370,15 +371,15 @@ FlinkValue translate_value(duckdb::ClientContext& context, const FlinkValues& co
   std::string row = "0 AS \"$row\"";
   std::vector<std::string> names = {"0"};
   for (const auto& [name, column] : columns) {
-    add_item(row, "NULL::" + column.type + " AS " + duckdb::SQLIdentifier::ToString(name));
+    add_item(row, str_format("NULL::{} AS {}", column.type, duckdb::SQLIdentifier::ToString(name)));
     names.push_back(column.sql);
   }
   duckdb::Parser parser(context);
-  parser.ParseQuery("SELECT " + sql + " FROM (SELECT " + row + ")");
+  parser.ParseQuery(str_format("SELECT {} FROM (SELECT {})", sql, row));
   duckdb::Planner planner(context);
   planner.CreatePlan(std::move(parser.statements[0]));
   if (planner.plan->children[0]->type != duckdb::LogicalOperatorType::LOGICAL_PROJECTION) {
-    throw_unsupported_in_flink("the expression " + sql + " in the definition of a table");
+    throw_unsupported_in_flink(str_format("the expression {} in the definition of a table", sql));
   }
   auto& expression = planner.plan->expressions[0];
   fold_constants(context, expression);
@@ -409,8 +410,8 @@ Time flink_duration(const duckdb::Expression& interval) {
   if (const auto duration = constant_duration(interval)) {
     return *duration;
   }
-  throw_unsupported_in_flink("the interval " + interval.ToString() +
-                             ", which is not a constant number of milliseconds");
+  throw_unsupported_in_flink(str_format(
+      "the interval {}, which is not a constant number of milliseconds", interval.ToString()));
 }
 
 std::string flink_floor(const std::string& time, Time length) {

@@ -4,6 +4,7 @@
 #include <duckdb/parser/expression/cast_expression.hpp>
 #include <duckdb/planner/bound_expression_sql_exporter.hpp>
 
+#include "base/format.h"
 #include "programs/stream/kernel/function_statement.h"
 
 namespace quorate::stream::kernel {
@@ -65,8 +66,9 @@ void require_deterministic(const duckdb::Expression& expression) {
     }
   });
   if (copy->IsVolatile() || !copy->IsConsistent()) {
-    throw_unsupported_in_flink("the expression " + expression.ToString() +
-                               ", whose value does not depend on its arguments alone");
+    throw_unsupported_in_flink(
+        str_format("the expression {}, whose value does not depend on its arguments alone",
+                   expression.ToString()));
   }
 }
 
@@ -92,8 +94,8 @@ class FallbackQuery {
                                                                                   add_column_);
     auto exported = duckdb::BoundExpressionSQLExporter::Export(expression, context_);
     if (exported.HasError()) {
-      throw_unsupported_in_flink("the expression " + expression.ToString() + ": " +
-                                 exported.GetIssues().front().message);
+      throw_unsupported_in_flink(str_format("the expression {}: {}", expression.ToString(),
+                                            exported.GetIssues().front().message));
     }
     add_item(description_, expression.ToString());
     return std::move(exported.GetValue());
@@ -109,15 +111,14 @@ class FallbackQuery {
         "WITH lines AS (SELECT unnest(parts) AS line, generate_subscripts(parts, 1) AS number "
         "FROM (SELECT string_split($1::VARCHAR, chr(10)) AS parts)) SELECT ";
     const std::string results = "struct_pack(" + results_ + ")::" + output_.type().ToString();
-    const std::string query = lines + "to_json(" + results +
-                              "::" + with_text_scalars(output_.type()).ToString() + ")::VARCHAR " +
-                              from;
+    const std::string query = str_format("{}to_json({}::{})::VARCHAR {}", lines, results,
+                                         with_text_scalars(output_.type()).ToString(), from);
     if (query.size() > kFallbackQueryBytesMax) {
       throw_unsupported_in_flink("expressions of this size in one clause");
     }
     if (const auto prepared = bare_duckdb_connection().Prepare(query); prepared->HasError()) {
-      throw_unsupported_in_flink("the expression " + description_ + ": " +
-                                 prepared->GetErrorObject().RawMessage());
+      throw_unsupported_in_flink(str_format("the expression {}: {}", description_,
+                                            prepared->GetErrorObject().RawMessage()));
     }
     return query;
   }
@@ -151,7 +152,7 @@ std::string call_duckdb(const std::vector<const duckdb::Expression*>& expression
   }
   const std::string from =
       row.empty() ? "FROM lines"
-                  : "FROM (SELECT unnest(" + decoded_line(row.type()) + ") FROM lines)";
+                  : str_format("FROM (SELECT unnest({}) FROM lines)", decoded_line(row.type()));
   return caller(flink_string(query.finish(from)) + ", " + row.encoded());
 }
 
@@ -171,14 +172,14 @@ DuckDbAggregate::DuckDbAggregate(const duckdb::BoundAggregateExpression& call,
   function->Cast<duckdb::FunctionExpression>().FilterMutable() =
       duckdb::make_uniq<duckdb::ColumnRefExpression>(duckdb::Identifier("c0"));
   builder.add_result(parsed->ToString(), type);
-  query = builder.finish("FROM (SELECT number, unnest(" +
-                         decoded_line(duckdb::LogicalType::LIST(row.type())) +
-                         ", max_depth := 2) FROM lines) GROUP BY number ORDER BY number");
+  query = builder.finish(str_format(
+      "FROM (SELECT number, unnest({}, max_depth := 2) FROM lines) GROUP BY number ORDER BY number",
+      decoded_line(duckdb::LogicalType::LIST(row.type()))));
 }
 
 std::string DuckDbAggregate::result_sql(const std::string& rows, const DuckDbCaller& caller) const {
   const std::string list =
-      "'[null' || COALESCE(',' || NULLIF(ARRAY_JOIN(" + rows + ", ','), ''), '') || ']'";
+      str_format("'[null' || COALESCE(',' || NULLIF(ARRAY_JOIN({}, ','), ''), '') || ']'", rows);
   return flink_member(caller(flink_string(query) + ", " + list), 0, type);
 }
 
@@ -192,7 +193,7 @@ void require_default_settings(duckdb::ClientContext& context) {
     duckdb::Value value;
     if (context.TryGetCurrentSetting(duckdb::Identifier(name), value) &&
         value.ToString() != default_value) {
-      throw_unsupported_in_flink("the setting " + name + " = " + value.ToString());
+      throw_unsupported_in_flink(str_format("the setting {} = {}", name, value.ToString()));
     }
   }
 }

@@ -6,6 +6,7 @@
 #include <algorithm>
 
 #include "base/crc.h"
+#include "base/format.h"
 #include "programs/stream/kernel/flink/aggregate.h"
 #include "programs/stream/kernel/flink/fallback.h"
 #include "programs/stream/kernel/flink/python.h"
@@ -139,14 +140,14 @@ std::string frame_of(const duckdb::BoundWindowExpression& call, int64_t shift) {
     if (!rows || *rows < shift) {
       return "";
     }
-    return unit + std::to_string(*rows - shift) + " PRECEDING";
+    return str_format("{}{} PRECEDING", unit, *rows - shift);
   }
   if (call.WindowStart() == EXPR_PRECEDING_RANGE && !is_rows_frame) {
     const auto range = as_shifted_column(*call.StartExpr());
     if (!range || range->offset % kFlinkTimeUnitMicros != 0) {
       return "";
     }
-    return unit + flink_interval(-range->offset) + " PRECEDING";
+    return str_format("{}{} PRECEDING", unit, flink_interval(-range->offset));
   }
   if (call.WindowStart() != UNBOUNDED_PRECEDING) {
     return "";
@@ -188,8 +189,8 @@ void add_rank(FlinkRelation& rows, const FlinkFields& partitions,
     const size_t row_number_index = keys.size() + 1;
     join_groups(values, first_fields(partitions.size()), values,
                 {.type = "LEFT", .condition = [row_number_index](const FlinkFields& joined_fields) {
-                   return " AND " + joined_fields.back().name + " < " +
-                          joined_fields[row_number_index].name;
+                   return str_format(" AND {} < {}", joined_fields.back().name,
+                                     joined_fields[row_number_index].name);
                  }});
     values.group(first_fields(keys.size()), {{"SUM(", values.fields.end()[-2], "BIGINT"}});
     (void)values.add("COALESCE(" + values.fields.back().name + ", 0) + 1", "BIGINT");
@@ -200,11 +201,11 @@ void add_rank(FlinkRelation& rows, const FlinkFields& partitions,
 // Returns SQL that "boxes" a value as a non-NULL string: '' for NULL, and otherwise '=' followed by
 // the value. It can then pass through Flink functions that skip NULL or do not support its type.
 std::string boxed(const FlinkField& value) {
-  return "COALESCE('=' || CAST(" + value.name + " AS STRING), '')";
+  return str_format("COALESCE('=' || CAST({} AS STRING), '')", value.name);
 }
 
 std::string unboxed(const std::string& text, const std::string& type) {
-  return "CAST(SUBSTRING(NULLIF(" + text + ", ''), 2) AS " + type + ")";
+  return str_format("CAST(SUBSTRING(NULLIF({}, ''), 2) AS {})", text, type);
 }
 
 // Translates a call of a window function (OVER). It appends one or more fields to the
@@ -267,8 +268,8 @@ class FlinkOverTranslator {
     const std::string rows = std::to_string(distance);
     const std::string list =
         over({"ARRAY_AGG(", rows_.add(boxed(value), "STRING"), "ARRAY<STRING>"},
-             "ROWS " + rows + " PRECEDING");
-    return "(CASE WHEN CARDINALITY(" + list + ") > " + rows + " THEN " + list + "[1] END)";
+             str_format("ROWS {} PRECEDING", rows));
+    return str_format("(CASE WHEN CARDINALITY({}) > {} THEN {}[1] END)", list, rows, list);
   }
 
   void add_rank_by_event_time(duckdb::ExpressionType type) {
@@ -279,12 +280,12 @@ class FlinkOverTranslator {
     }
     std::string is_peer = "TRUE";
     for (const FlinkRelation::SortField& order : orders_) {
-      is_peer += " AND " + emulate_lag(order.field, 1) + " = " + boxed(order.field);
+      is_peer += str_format(" AND {} = {}", emulate_lag(order.field, 1), boxed(order.field));
     }
     const bool is_dense = type == duckdb::ExpressionType::WINDOW_RANK_DENSE;
     const std::string number = is_dense ? "1" : over({"COUNT(", {"*"}, "BIGINT"});
     const FlinkField first_peer_number =
-        rows_.add("CASE WHEN " + is_peer + " THEN NULL ELSE " + number + " END", "BIGINT");
+        rows_.add(str_format("CASE WHEN {} THEN NULL ELSE {} END", is_peer, number), "BIGINT");
     (void)over({is_dense ? "COUNT(" : "MAX(", first_peer_number, "BIGINT"});
   }
 
@@ -302,8 +303,8 @@ class FlinkOverTranslator {
       offset_value = join_offset_row(value, is_lag ? distance : -distance);
     }
     const std::string fallback = arguments.size() > 2 ? rows_.translate(*arguments[2]) : "NULL";
-    (void)rows_.add("CASE WHEN " + offset_value + " IS NULL THEN " + fallback + " ELSE " +
-                        unboxed(offset_value, value.type) + " END",
+    (void)rows_.add(str_format("CASE WHEN {} IS NULL THEN {} ELSE {} END", offset_value, fallback,
+                               unboxed(offset_value, value.type)),
                     value.type);
   }
 
@@ -568,8 +569,8 @@ FlinkRelation FlinkPlanner::scan(duckdb::LogicalGet& op) {
   const ConnectorTable* const table = stream_of(op, tables_);
   if (table == nullptr || table->is_companion) {
     throw_unsupported_in_flink(
-        "the table " + (op.GetTable() ? op.GetTable()->name.GetIdentifierName() : op.GetName()) +
-        ", which is not a topic or a file");
+        str_format("the table {}, which is not a topic or a file",
+                   op.GetTable() ? op.GetTable()->name.GetIdentifierName() : op.GetName()));
   }
   const FlinkQuery* const view = table->is_view ? &views_.at(table->name) : nullptr;
   const bool has_rowtime = view ? view->event_time.has_value() : !table->is_changelog;
@@ -755,7 +756,7 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& aggregate) {
     relation.group(keys, calls);
     for (size_t i = 0; i < groups.size(); ++i) {
       if (!has_group(i)) {
-        (void)relation.add("CAST(NULL AS " + groups[i].type + ")", groups[i].type);
+        (void)relation.add(str_format("CAST(NULL AS {})", groups[i].type), groups[i].type);
         std::rotate(relation.fields.begin() + static_cast<ptrdiff_t>(i), relation.fields.end() - 1,
                     relation.fields.end());
       }
@@ -767,7 +768,8 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& aggregate) {
     rows = FlinkRelation::union_all(std::move(sets));
   }
   if (!order_dependent_function.empty()) {
-    rows.mark_order_dependent(order_dependent_function + "() over " + sources_of(aggregate));
+    rows.mark_order_dependent(
+        str_format("{}() over {}", order_dependent_function, sources_of(aggregate)));
   }
   return rows;
 }
@@ -915,8 +917,9 @@ FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& op) {
   }
   if (!is_union) {
     rows.group(FlinkFields(rows.fields), {{"MIN(", side, "INT"}, {"MAX(", side, "INT"}});
-    rows.filter(rows.fields[field_count].name + " = 0 AND " + rows.fields[field_count + 1].name +
-                (op.type == duckdb::LogicalOperatorType::LOGICAL_EXCEPT ? " = 0" : " = 1"));
+    rows.filter(str_format(
+        "{} = 0 AND {}{}", rows.fields[field_count].name, rows.fields[field_count + 1].name,
+        op.type == duckdb::LogicalOperatorType::LOGICAL_EXCEPT ? " = 0" : " = 1"));
     rows.fields.resize(field_count);
   } else if (!op.setop_all) {
     rows.distinct();
@@ -1054,10 +1057,11 @@ void join_in_subquery(FlinkRelation& left, FlinkRelation right, const FlinkRelat
   join_exists(duckdb::JoinType::MARK, left, std::move(right), join);
   join_groups(left, {}, std::move(nulls));
   const std::string has_null = left.fields.back().name;
-  (void)left.add("CASE WHEN " + left.fields.end()[-2].name + " THEN TRUE WHEN " + has_null +
-                     " IS NULL OR NOT " + has_null + " AND " + left.fields[key.left].name +
-                     " IS NOT NULL THEN FALSE END",
-                 "BOOLEAN");
+  (void)left.add(
+      str_format(
+          "CASE WHEN {} THEN TRUE WHEN {} IS NULL OR NOT {} AND {} IS NOT NULL THEN FALSE END",
+          left.fields.end()[-2].name, has_null, has_null, left.fields[key.left].name),
+      "BOOLEAN");
 }
 
 bool has_at_most_one_match(duckdb::LogicalOperator& join);
@@ -1161,8 +1165,8 @@ std::vector<std::string> FlinkPlanner::add_table_lookup(const FlinkStaticTable& 
     add_item(list, row_key + ", " + row);
     matches = std::max(matches, table.rows_by_key.count(row_key));
     if (matches > kFlinkMatchesMax) {
-      throw_unsupported_in_flink("a join with more than " + std::to_string(kFlinkMatchesMax) +
-                                 " rows of a fixed table for one key");
+      throw_unsupported_in_flink(str_format(
+          "a join with more than {} rows of a fixed table for one key", kFlinkMatchesMax));
     }
   }
   const std::string name =
@@ -1262,9 +1266,9 @@ FlinkRelation FlinkPlanner::lookup_join(duckdb::LogicalOperator& op, size_t side
     rows.fields.pop_back();
     FlinkFields fields = table.fields_of(candidate);
     fields.insert(fields.end(), rows.fields.begin(), rows.fields.end());
-    matches.push_back("CASE WHEN " + candidate + " IS NULL THEN FALSE ELSE " +
-                      flink_expression(*condition, names_of(fields), rows.duckdb_caller()) +
-                      " END");
+    matches.push_back(
+        str_format("CASE WHEN {} IS NULL THEN FALSE ELSE {} END", candidate,
+                   flink_expression(*condition, names_of(fields), rows.duckdb_caller())));
     any_match += " OR " + matches.back();
   }
   any_match += ")";
@@ -1282,13 +1286,14 @@ FlinkRelation FlinkPlanner::lookup_join(duckdb::LogicalOperator& op, size_t side
   for (size_t i = 0; i < copies.size(); ++i) {
     FlinkRelation& copy = copies[i];
     const std::string row =
-        copy.add("CASE WHEN " + matches[i] + " THEN " + candidates[i] + " END", "STRING").name;
+        copy.add(str_format("CASE WHEN {} THEN {} END", matches[i], candidates[i]), "STRING").name;
     copy.fields.pop_back();
     const bool pads_nulls = i == 0 && type != duckdb::JoinType::INNER;
     if (pads_nulls && copies.size() == 1) {
       copy.flush();
     } else {
-      copy.filter(row + " IS NOT NULL" + (pads_nulls ? " OR " + any_match + " IS NOT TRUE" : ""));
+      copy.filter(str_format("{} IS NOT NULL{}", row,
+                             pads_nulls ? str_format(" OR {} IS NOT TRUE", any_match) : ""));
     }
     table.add_row(copy, row);
     std::ranges::rotate(copy.fields,
@@ -1327,7 +1332,7 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& op) {
   const FlinkFields original_fields[] = {left.fields, std::exchange(right.fields, {})};
   left.fields.resize(left_field_count);
   for (const FlinkField& field : left.fields) {
-    (void)right.add("CAST(NULL AS " + field.type + ")", field.type);
+    (void)right.add(str_format("CAST(NULL AS {})", field.type), field.type);
   }
   right.fields[time] = times[1];
   for (const FlinkRelation::JoinKey& key : join.keys) {
@@ -1358,7 +1363,7 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& op) {
   rows.over(calls, keys, all_fields[time], "ROWS UNBOUNDED PRECEDING");
   const FlinkFields matched_fields(rows.fields.end() - std::ssize(columns), rows.fields.end());
   rows.filter(all_fields.back().name + " = 1" +
-              (is_inner ? " AND " + matched_fields[0].name + " IS NOT NULL" : ""));
+              (is_inner ? str_format(" AND {} IS NOT NULL", matched_fields[0].name) : ""));
   rows.fields.resize(left_field_count);
   rows.fields[time].retention = times[0].retention;
   for (size_t i = 0; i < columns.size(); ++i) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/kernel/flink/python.h"
 
+#include "base/format.h"
 #include "programs/stream/kernel/flink/expression.h"
 #include "programs/stream/kernel/function_statement.h"
 
@@ -52,7 +53,7 @@ class PythonCallExtractor {
     duckdb::ExpressionIterator::EnumerateChildren(*expression, [&](ExpressionPtr& child) {
       extract(child, guard);
       if (test != kShortCircuitGuards.end()) {
-        guard += " AND " + rows_.translate(*child) + test->second;
+        guard += str_format(" AND {}{}", rows_.translate(*child), test->second);
       }
     });
     if (is_python_call(*expression)) {
@@ -79,7 +80,7 @@ class PythonCallExtractor {
     }
     const std::string result =
         rows_.call_python(declare_types(call, arguments, rows_),
-                          "CASE WHEN " + guard + " THEN " + arguments.encoded() + " END");
+                          str_format("CASE WHEN {} THEN {} END", guard, arguments.encoded()));
     (void)rows_.add(flink_member(result, 0, call.GetReturnType()),
                     flink_type_of(call.GetReturnType()));
     rows_.flush();

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <map>
 
+#include "base/format.h"
 #include "programs/stream/kernel/time_column_tracker.h"
 
 namespace quorate::stream::kernel {
@@ -54,9 +55,9 @@ std::string flink_aggregate(const FlinkRelation::FunctionCall& call,
     return text;
   }
   if (text.starts_with("AVG")) {
-    return "CAST(SUM" + text.substr(3) + " AS DOUBLE) / COUNT" + text.substr(3);
+    return str_format("CAST(SUM{} AS DOUBLE) / COUNT{}", text.substr(3), text.substr(3));
   }
-  return "CAST(" + text + " AS " + call.type + ")";
+  return str_format("CAST({} AS {})", text, call.type);
 }
 
 Time floor_millis(Time time) {
@@ -85,7 +86,8 @@ DuckDbCaller FlinkRelation::duckdb_caller() {
   }
   return [this](const std::string& arguments) {
     const std::string result_column = new_name();
-    select_ = "SELECT *" + flush_to_from_clause() + duckdb_join(arguments, result_column);
+    select_ =
+        str_format("SELECT *{}{}", flush_to_from_clause(), duckdb_join(arguments, result_column));
     return result_column;
   };
 }
@@ -125,19 +127,19 @@ FlinkField FlinkRelation::ensure_field(const duckdb::Expression& expression) {
 
 FlinkField FlinkRelation::add(const std::string& expression, std::string type) {
   fields.push_back({new_name(), std::move(type)});
-  pending_expressions_ += ", " + expression + " AS " + fields.back().name;
+  pending_expressions_ += str_format(", {} AS {}", expression, fields.back().name);
   return fields.back();
 }
 
 void FlinkRelation::flush() {
   if (!pending_expressions_.empty()) {
-    select_ = "SELECT *" + std::exchange(pending_expressions_, {}) + " FROM (" + select_ + ")";
+    select_ = str_format("SELECT *{} FROM ({})", std::exchange(pending_expressions_, {}), select_);
   }
 }
 
 std::string FlinkRelation::flush_to_from_clause() {
   flush();
-  return " FROM (" + select_ + ")";
+  return str_format(" FROM ({})", select_);
 }
 
 void FlinkRelation::rename_fields() {
@@ -146,7 +148,7 @@ void FlinkRelation::rename_fields() {
   const auto select = [&](std::string& name) {
     if (!name.empty()) {
       const auto [entry, is_new] = names.emplace(name, new_name());
-      add_item(list, is_new ? name + " AS " + entry->second : "");
+      add_item(list, is_new ? str_format("{} AS {}", name, entry->second) : "");
       name = entry->second;
     }
   };
@@ -159,7 +161,8 @@ void FlinkRelation::rename_fields() {
     select(window_->end);
     select(window_->time);
   }
-  select_ = "SELECT " + (list.empty() ? "0 AS " + new_name() : list) + flush_to_from_clause();
+  select_ =
+      str_format("SELECT {}{}", list.empty() ? "0 AS " + new_name() : list, flush_to_from_clause());
 }
 
 void FlinkRelation::clear_window() {
@@ -190,7 +193,7 @@ void FlinkRelation::clear_rowtimes() {
 // session's start and end into ordinary fields.
 void FlinkRelation::filter(const std::string& condition) {
   clear_session();
-  select_ = "SELECT *" + flush_to_from_clause() + " WHERE " + condition;
+  select_ = str_format("SELECT *{} WHERE {}", flush_to_from_clause(), condition);
 }
 
 std::string FlinkRelation::call_python(const std::string& name, const std::string& argument) {
@@ -207,7 +210,7 @@ std::string FlinkRelation::call_python(const std::string& name, const std::strin
   const std::string always_true = "COALESCE(CHAR_LENGTH(" + result_column + "), 0) >= 0";
   for (size_t i = 0; context_->is_view && i < fields.size(); ++i) {
     const FlinkField copy =
-        add("CASE WHEN " + always_true + " THEN " + fields[i].name + " END", "");
+        add(str_format("CASE WHEN {} THEN {} END", always_true, fields[i].name), "");
     fields.pop_back();
     fields[i].name = copy.name;
   }
@@ -221,7 +224,8 @@ void FlinkRelation::call_keyed(const std::string& name, const FlinkField& time,
   }
   std::vector<FlinkKeyedStep>& steps = context_->query.keyed_steps;
   const std::string table = "$step" + std::to_string(context_->first_step + steps.size());
-  steps.push_back({table, name, "SELECT " + time.name + ", " + values + flush_to_from_clause()});
+  steps.push_back(
+      {table, name, str_format("SELECT {}, {}{}", time.name, values, flush_to_from_clause())});
   select_ = "SELECT * FROM " + flink_identifier(table);
   window_.reset();
   fields = {{.name = "`time`",
@@ -237,9 +241,8 @@ std::string FlinkRelation::unnest(const std::string& list, const duckdb::Logical
   const FlinkField argument = add(list, "STRING");
   fields.pop_back();
   const std::string item = new_name();
-  select_ = "SELECT *" + flush_to_from_clause() +
-            flink_async_join("`$elements`(" + argument.name + ")", item) + " WHERE " + item +
-            " IS NOT NULL";
+  select_ = str_format("SELECT *{}{} WHERE {} IS NOT NULL", flush_to_from_clause(),
+                       flink_async_join("`$elements`(" + argument.name + ")", item), item);
   return flink_member(item, 0, element);
 }
 
@@ -251,7 +254,7 @@ FlinkField FlinkRelation::add_window_bound(FlinkRole role) {
   if (window_->shift != 0) {
     shift = " + " + flink_interval(window_->shift);
   }
-  (void)add("CAST(" + (is_end ? window_->end : window_->begin) + shift + " AS TIMESTAMP(6))",
+  (void)add(str_format("CAST({}{} AS TIMESTAMP(6))", is_end ? window_->end : window_->begin, shift),
             "TIMESTAMP(6)");
   FlinkField& field = fields.back();
   field.role = role;
@@ -268,15 +271,15 @@ void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
   // Flink's planner merges a window into the aggregation above it. It then tries the same with an
   // earlier window, and crashes unless an expression uses that window's bounds.
   if (window_ && window_->slide > 0) {
-    filter("(" + window_->begin + " < " + window_->end + ") IS NOT FALSE");
+    filter(str_format("({} < {}) IS NOT FALSE", window_->begin, window_->end));
   }
   clear_window();
   std::string partitions = field_name_list(keys);
   if (keys.size() > 1) {  // otherwise the second key would be an argument of the function
     partitions = "(" + partitions + ")";
   }
-  std::string call = "((SELECT *" + flush_to_from_clause() + ") " + partition_by(partitions) +
-                     ", DESCRIPTOR(" + time.rowtime + "), ";
+  std::string call = str_format("((SELECT *{}) {}, DESCRIPTOR({}), ", flush_to_from_clause(),
+                                partition_by(partitions), time.rowtime);
   call += (slide > 0 && slide < size ? flink_interval(slide) + ", " : "") + flink_interval(size);
   if (slide > 0 && time.offset % slide != 0) {
     call += ", " + flink_interval((slide - time.offset % slide) % slide);
@@ -287,7 +290,7 @@ void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
   } else if (slide < size) {
     function = "HOP";
   }
-  select_ = "SELECT * FROM TABLE(" + function + call + "))";
+  select_ = str_format("SELECT * FROM TABLE({}{}))", function, call);
   window_ = {size, slide, time.offset, "window_start", "window_end", "window_time"};
   for (FlinkField& field : fields) {
     if (std::ranges::count(keys, field.name, &FlinkField::name) > 0) {
@@ -321,9 +324,9 @@ void FlinkRelation::add_empty_input_row(const std::vector<FunctionCall>& calls) 
   std::string nulls;
   for (const FunctionCall& call : calls) {
     add_item(names, call.argument.name);
-    add_item(nulls, "CAST(NULL AS " + call.argument.type + ")");
+    add_item(nulls, str_format("CAST(NULL AS {})", call.argument.type));
   }
-  select_ = "SELECT " + names + flush_to_from_clause() + " UNION ALL SELECT " + nulls;
+  select_ = str_format("SELECT {}{} UNION ALL SELECT {}", names, flush_to_from_clause(), nulls);
   context_->query.has_permanent_state = true;
 }
 
@@ -340,10 +343,10 @@ void FlinkRelation::group(const FlinkFields& keys, const std::vector<FunctionCal
   fields = keys;
   for (const FunctionCall& call : calls) {
     fields.push_back({new_name(), call.type});
-    add_item(list, flink_aggregate(call) + " AS " + fields.back().name);
+    add_item(list, str_format("{} AS {}", flink_aggregate(call), fields.back().name));
   }
-  select_ =
-      "SELECT " + list + flush_to_from_clause() + (groups.empty() ? "" : " GROUP BY " + groups);
+  select_ = str_format("SELECT {}{}{}", list, flush_to_from_clause(),
+                       groups.empty() ? "" : " GROUP BY " + groups);
   const std::optional<Window> window = window_;
   clear_rowtimes();
   window_ = window;
@@ -410,10 +413,9 @@ void FlinkRelation::deduplicate(const FlinkFields& keys) {
 void FlinkRelation::keep_first_rows(const std::string& partitions, const std::string& order,
                                     int64_t count) {
   flush();
-  const FlinkField number =
-      add("ROW_NUMBER() OVER (" + partition_by(partitions) + " ORDER BY " + order + ")", "BIGINT");
-  select_ = "SELECT *" + flush_to_from_clause() + " WHERE " + number.name +
-            " <= " + std::to_string(count);
+  const FlinkField number = add(
+      str_format("ROW_NUMBER() OVER ({} ORDER BY {})", partition_by(partitions), order), "BIGINT");
+  select_ = str_format("SELECT *{} WHERE {} <= {}", flush_to_from_clause(), number.name, count);
   context_->query.has_permanent_state |= partitions.empty();
 }
 
@@ -458,7 +460,7 @@ void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<SortFi
     field.rowtime = field.rowtime == rowtime ? rowtime : "";
     if (&*std::ranges::find(fields, field.name, &FlinkField::name) == &field &&
         std::ranges::count(partitions, field.name, &FlinkField::name) == 0) {
-      add_item(measures, "A." + field.name + " AS " + field.name);
+      add_item(measures, str_format("A.{} AS {}", field.name, field.name));
     }
   }
   const size_t field_count = fields.size();
@@ -471,23 +473,24 @@ void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<SortFi
   // Pass the input as a CTE, because Flink's validator fails if MATCH_RECOGNIZE reads a subquery
   // that contains a join.
   const std::string input = flink_identifier("$unsorted" + std::to_string(++context_->name_count));
-  select_ = "SELECT * FROM (WITH " + input + " AS (SELECT " + rowtime + ", " +
-            field_name_list(fields) + flush_to_from_clause() + ") SELECT * FROM " + input +
-            " MATCH_RECOGNIZE (" + partition_by(field_name_list(partitions)) + " ORDER BY " +
-            order + " MEASURES " + measures + " PATTERN (A) DEFINE A AS TRUE))";
+  select_ = str_format(
+      "SELECT * FROM (WITH {} AS (SELECT {}, {}{}) SELECT * FROM {} MATCH_RECOGNIZE ({} ORDER BY "
+      "{} MEASURES {} PATTERN (A) DEFINE A AS TRUE))",
+      input, rowtime, field_name_list(fields), flush_to_from_clause(), input,
+      partition_by(field_name_list(partitions)), order, measures);
   fields.resize(field_count);
 }
 
 void FlinkRelation::require_millis(const FlinkField& time) {
   const std::string micros = flink_call("epoch_us", R"("BIGINT")", {time.name});
-  filter(flink_assertion("(MOD(" + micros + ", 1000) = 0) IS NOT FALSE",
+  filter(flink_assertion(str_format("(MOD({}, 1000) = 0) IS NOT FALSE", micros),
                          "a session or a RANGE needs event times in whole milliseconds"));
 }
 
 void FlinkRelation::over(const std::vector<FunctionCall>& calls, const FlinkFields& partitions,
                          const FlinkField& time, const std::string& frame) {
-  const std::string window = " OVER (" + partition_by(field_name_list(partitions)) + " ORDER BY " +
-                             time.rowtime + " " + frame + ")";
+  const std::string window = str_format(
+      " OVER ({} ORDER BY {} {})", partition_by(field_name_list(partitions)), time.rowtime, frame);
   flush();
   clear_window();
   // OVER delays each row until the watermark passes `time`. Other event time columns may be behind
@@ -513,8 +516,7 @@ void FlinkRelation::limit(uint64_t count, uint64_t offset) {
   }
   clear_window();
   clear_rowtimes();
-  select_ = "SELECT *" + flush_to_from_clause() + " LIMIT " + std::to_string(count) + " OFFSET " +
-            std::to_string(offset);
+  select_ = str_format("SELECT *{} LIMIT {} OFFSET {}", flush_to_from_clause(), count, offset);
   context_->query.has_permanent_state = true;
 }
 
@@ -616,22 +618,22 @@ void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool windo
   }
   std::string on_condition = "TRUE";
   if (windowed) {
-    on_condition = window_->begin + " = " + right.window_->begin + " AND " + window_->end + " = " +
-                   right.window_->end;
+    on_condition = str_format("{} = {} AND {} = {}", window_->begin, right.window_->begin,
+                              window_->end, right.window_->end);
   }
   for (const JoinKey& key : join.keys) {
-    on_condition += " AND " + fields[key.left].name +
-                    (key.matches_null ? " IS NOT DISTINCT FROM " : " = ") +
-                    right.fields[key.right].name;
+    on_condition += str_format(" AND {}{}{}", fields[key.left].name,
+                               key.matches_null ? " IS NOT DISTINCT FROM " : " = ",
+                               right.fields[key.right].name);
   }
   if (const auto& interval = join.interval) {
     // Flink truncates event times (rowtimes) to milliseconds, so widen the interval by 1 ms at each
     // end. The other join conditions compare the exact times.
     const std::string& left = fields[interval->left].rowtime;
-    on_condition += " AND " + right.fields[interval->right].rowtime + " BETWEEN " + left + " + " +
-                    flink_interval(floor_millis(interval->lower) - kFlinkTimeUnitMicros) + " AND " +
-                    left + " + " +
-                    flink_interval(floor_millis(interval->upper) + kFlinkTimeUnitMicros);
+    on_condition +=
+        str_format(" AND {} BETWEEN {} + {} AND {} + {}", right.fields[interval->right].rowtime,
+                   left, flink_interval(floor_millis(interval->lower) - kFlinkTimeUnitMicros), left,
+                   flink_interval(floor_millis(interval->upper) + kFlinkTimeUnitMicros));
   }
   const std::optional<Window> window = join.type == "RIGHT" ? right.window_ : window_;
   if (join.type != "INNER") {  // an unmatched row has NULL for the other side's window bounds
@@ -642,8 +644,8 @@ void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool windo
   if (join.condition) {
     on_condition += join.condition(fields);
   }
-  select_ = "SELECT *" + flush_to_from_clause() + " " + join.type + " JOIN (" + right.select_ +
-            ") ON " + on_condition;
+  select_ = str_format("SELECT *{} {} JOIN ({}) ON {}", flush_to_from_clause(), join.type,
+                       right.select_, on_condition);
 }
 
 FlinkRelation FlinkRelation::union_all(std::vector<FlinkRelation> inputs) {
@@ -682,8 +684,10 @@ FlinkRelation FlinkRelation::union_all(std::vector<FlinkRelation> inputs) {
     std::string list;
     for (size_t i = 0; i < combined.fields.size(); ++i) {
       const FlinkField& field = combined.fields[i];
-      add_item(list, input.fields[i].name + " AS " + field.name);
-      add_item(list, field.rowtime.empty() ? "" : input.fields[i].rowtime + " AS " + field.rowtime);
+      add_item(list, str_format("{} AS {}", input.fields[i].name, field.name));
+      add_item(list, field.rowtime.empty()
+                         ? ""
+                         : str_format("{} AS {}", input.fields[i].rowtime, field.rowtime));
     }
     add_item(list, combined.window_ ? input.window_->begin + ", " + input.window_->end : "");
     combined.select_ += (combined.select_.empty() ? "SELECT " : " UNION ALL SELECT ") + list +
@@ -698,9 +702,9 @@ FlinkRelation FlinkRelation::union_all(std::vector<FlinkRelation> inputs) {
 std::string FlinkRelation::result_sql() {
   std::string list;
   for (size_t i = 0; i < fields.size(); ++i) {
-    add_item(list, fields[i].name + " AS r" + std::to_string(i));
+    add_item(list, str_format("{} AS r{}", fields[i].name, i));
   }
-  return "SELECT " + list + flush_to_from_clause();
+  return str_format("SELECT {}{}", list, flush_to_from_clause());
 }
 
 std::string FlinkRelation::view_result_sql(std::optional<size_t> time) {

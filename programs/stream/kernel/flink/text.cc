@@ -4,6 +4,8 @@
 #include <cstdio>
 #include <cstdlib>
 
+#include "base/format.h"
+
 namespace quorate::stream::kernel {
 namespace {
 
@@ -34,8 +36,8 @@ std::string flink_interval(Time length) {
   if (days < 1'000) {
     return text;
   }
-  return "(INTERVAL '500' DAY(3) * " + (sign + std::to_string(days / 1'000 * 2)) + " + " + text +
-         ")";
+  return str_format("(INTERVAL '500' DAY(3) * {} + {})", sign + std::to_string(days / 1'000 * 2),
+                    text);
 }
 
 std::string flink_json_string(std::string_view text) {
@@ -70,13 +72,13 @@ std::string flink_call(std::string_view name, const std::string& descriptor,
 
 // For an inner join, Flink would move a later filter into the call, and then reject it.
 std::string flink_async_join(const std::string& call, const std::string& result_column) {
-  return " LEFT JOIN LATERAL TABLE(" + call + ") AS " + result_column + "_row(" + result_column +
-         ") ON TRUE";
+  return str_format(" LEFT JOIN LATERAL TABLE({}) AS {}_row({}) ON TRUE", call, result_column,
+                    result_column);
 }
 
 std::string flink_assertion(const std::string& test, const std::string& message) {
-  return "(CASE WHEN " + test + " THEN TRUE ELSE " +
-         flink_call("error", R"("BOOLEAN")", {flink_string(message)}) + " END)";
+  return str_format("(CASE WHEN {} THEN TRUE ELSE {} END)", test,
+                    flink_call("error", R"("BOOLEAN")", {flink_string(message)}));
 }
 
 }  // namespace quorate::stream::kernel

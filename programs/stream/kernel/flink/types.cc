@@ -5,6 +5,8 @@
 
 #include <cmath>
 
+#include "base/format.h"
+
 namespace quorate::stream::kernel {
 namespace {
 
@@ -152,14 +154,14 @@ bool is_groupable_in_flink(const duckdb::LogicalType& type) {
 std::string flink_constant(const duckdb::Value& value) {
   const duckdb::LogicalType& type = value.type();
   if (value.IsNull()) {
-    return "CAST(NULL AS " + flink_type_of(type) + ")";
+    return str_format("CAST(NULL AS {})", flink_type_of(type));
   }
   // The literals of Flink have no NaN, infinity or -0.
   const double number = type.IsFloating() ? value.GetValue<double>() : 1;
   if (type.IsNested() || !std::isfinite(number) || (number == 0 && std::signbit(number))) {
     return flink_member(flink_string("[" + encode_value(value) + "]"), 0, type);
   }
-  return "CAST(" + flink_string(scalar_text(value)) + " AS " + flink_type_of(type) + ")";
+  return str_format("CAST({} AS {})", flink_string(scalar_text(value)), flink_type_of(type));
 }
 
 std::string flink_member(const std::string& encoded, size_t index,

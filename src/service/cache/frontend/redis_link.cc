@@ -8,6 +8,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/format.h"
 #include "base/limits.h"
 #include "base/text.h"
 
@@ -105,8 +106,8 @@ constexpr Duration kConnectPause = Duration::millis(500);
 }  // namespace
 
 Status RedisLink::unreachable_error() const {
-  return {Code::kUnavailable, "the Redis server at " + address_.to_redacted_string() +
-                                  " cannot be reached: " + last_error_};
+  return {Code::kUnavailable, str_format("the Redis server at {} cannot be reached: {}",
+                                         address_.to_redacted_string(), last_error_)};
 }
 
 Status RedisLink::check_ready() const {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/task/frontend/describe.h"
 
+#include "base/format.h"
 #include "service/task/state.h"
 #include "service/task/worker_matching.h"
 #include "verb/service_info.h"
@@ -18,9 +19,10 @@ ServiceInfo describe_task() {
   };
   info.incidents = [](const AnyMachine& machine, Stamp) -> std::vector<IncidentCount> {
     const task::LostWorkerStats& lost = machine_cast<task::State>(&machine)->lost_workers();
-    return {{.count = lost.count,
-             .detail = task::printable(lost.last_name) + " of the pool " +
-                       task::printable(lost.last_pool) + " sent no heartbeat within its lease"}};
+    return {
+        {.count = lost.count,
+         .detail = str_format("{} of the pool {} sent no heartbeat within its lease",
+                              task::printable(lost.last_name), task::printable(lost.last_pool))}};
   };
   info.incident_text = {.kind = "worker_lost",
                         .singular = "A worker was lost",
