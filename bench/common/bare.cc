@@ -114,7 +114,7 @@ LatencyPercentiles percentiles_of(std::vector<double> micros) {
   if (micros.empty()) {
     return {};
   }
-  std::sort(micros.begin(), micros.end());
+  std::ranges::sort(micros);
   const double sum = std::accumulate(micros.begin(), micros.end(), 0.0);
   return {micros[micros.size() / 2], micros[micros.size() * 99 / 100],
           micros[micros.size() * 999 / 1'000], sum / static_cast<double>(micros.size())};

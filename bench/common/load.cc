@@ -141,7 +141,7 @@ bool InProcessHost::leads_all_groups() {
   for (const GroupId id : node->group_ids()) {
     node::Group* const group = node->group(id);
     const std::vector<NodeId>& voters = group->raft().config().voters;
-    const bool is_voter = std::find(voters.begin(), voters.end(), node->id()) != voters.end();
+    const bool is_voter = std::ranges::contains(voters, node->id());
     if (id == meta::kMetaGroup && !is_voter) {
       continue;  // the meta group has few voters; this node is a learner and cannot lead it
     }

@@ -356,7 +356,7 @@ void QuorateStore::launch_node(uint16_t port) {
                 "--raft-listen",    address(port + 200),
                 "--raft-advertise", advertised(port),
                 "--cluster-nodes",  members};
-  argv.insert(argv.end(), flags_.begin(), flags_.end());
+  argv.append_range(flags_);
   processes_[index_of(port)] =
       std::make_unique<ChildProcess>(std::move(argv), node_directory + ".log");
 }

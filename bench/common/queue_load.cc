@@ -123,7 +123,7 @@ class QueueLoad {
     result_.enqueue_latency = Histogram();
   }
   [[nodiscard]] bool is_sending() const {
-    return std::any_of(workers_.begin(), workers_.end(), [](const QueueClient& worker) {
+    return std::ranges::any_of(workers_, [](const QueueClient& worker) {
       return worker.is_producer && worker.batch.first != 0;
     });
   }
@@ -160,7 +160,7 @@ class QueueLoad {
     return all_done || idle_time > kQueueTimeout;
   }
   [[nodiscard]] bool only_unknown_acks_left() const {
-    return std::all_of(messages_.begin(), messages_.end(), [](const TrackedMessage& message) {
+    return std::ranges::all_of(messages_, [](const TrackedMessage& message) {
       return !message.is_sent || message.is_acknowledged || message.is_ack_unknown;
     });
   }

@@ -396,8 +396,7 @@ class AmqpQueueProtocol final : public QueueProtocol {
            confirmed_tag >= batch_first_tag_ && confirmed_tag <= tag; ++confirmed_tag) {
         is_confirmed[confirmed_tag - batch_first_tag_] = true;
       }
-      if (std::all_of(is_confirmed.begin(), is_confirmed.end(),
-                      [](bool confirmed) { return confirmed; })) {
+      if (std::ranges::all_of(is_confirmed, [](bool confirmed) { return confirmed; })) {
         return size;
       }
     }

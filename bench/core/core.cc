@@ -238,7 +238,7 @@ bool has_caught_up(InProcessHost& host) {
       return false;
     }
     const std::vector<NodeId>& voters = group->raft().config().voters;
-    const bool is_voter = std::find(voters.begin(), voters.end(), host.node->id()) != voters.end();
+    const bool is_voter = std::ranges::contains(voters, host.node->id());
     if (!is_voter || group->raft().leader().none() || group->applied() < group->raft().commit()) {
       return false;
     }

@@ -237,8 +237,7 @@ class KvBench {
   KvBench(Report& report, const Arguments& arguments, std::string directory)
       : report_(report), arguments_(arguments), directory_(std::move(directory)) {
     const auto wants_any = [&arguments](std::initializer_list<const char*> ids) {
-      return std::any_of(ids.begin(), ids.end(),
-                         [&arguments](const char* id) { return arguments.wants(id); });
+      return std::ranges::any_of(ids, [&arguments](const char* id) { return arguments.wants(id); });
     };
     if (wants_any({"set50_1", "setp16_1", "put_many_x"})) {
       one_node_ = std::make_unique<QuorateStore>(arguments, directory_ + "/one", 1);

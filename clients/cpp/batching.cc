@@ -112,7 +112,7 @@ std::vector<RequestRef> merge_requests(ClientCore& core, std::vector<RequestRef>
     if (parts.size() > 1 && newest_batch_by_slot.at(parts.front()->slot) == at) {
       requests.push_back(make_batch_request(core, std::move(batches[at])));
     } else {
-      requests.insert(requests.end(), parts.begin(), parts.end());
+      requests.append_range(parts);
     }
   }
   return requests;

@@ -196,7 +196,7 @@ Pending<T> send_read_to_slot(ClientCore& core, const Words& words, int slot,
     case ReadLevel::kEventual: full_command = {"READ", "EVENTUAL"}; break;
   }
   call.request->slot = options.level == ReadLevel::kLinearizable ? slot : -1;
-  full_command.insert(full_command.end(), words.begin(), words.end());
+  full_command.append_range(words);
   append_command(full_command, call.request->bytes);
   core.submit(call.request);
   return call.pending();

@@ -241,7 +241,7 @@ Pending<std::vector<std::optional<Entry>>> Client::get_many(const Keys& keys,
     return invalid_call<std::vector<std::optional<Entry>>>("the batch must not be empty");
   }
   Words words = {"KV.MGET"};
-  words.insert(words.end(), keys.begin(), keys.end());
+  words.append_range(keys);
   return send_read(*core_, words, keys.front(), options, as_entries);
 }
 
@@ -250,7 +250,7 @@ Pending<uint64_t> Client::remove_many(const Keys& keys, const Fence* fence) {
     return invalid_call<uint64_t>("the batch must not be empty");
   }
   Words words = {"KV.MDEL"};
-  words.insert(words.end(), keys.begin(), keys.end());
+  words.append_range(keys);
   return send_write(*core_, words, {keys.front(), fence}, as_number<uint64_t>);
 }
 
@@ -260,7 +260,7 @@ Pending<uint64_t> Client::touch_many(const Keys& keys, Duration ttl) {
   }
   const std::string millis = std::to_string(ttl.millis());
   Words words = {"KV.MTOUCH", millis};
-  words.insert(words.end(), keys.begin(), keys.end());
+  words.append_range(keys);
   return send_write(*core_, words, {keys.front(), nullptr}, as_number<uint64_t>);
 }
 

@@ -44,9 +44,9 @@ void SessionGrants::mark_superseded(const LockGuard::Grant::Lock& newest) {
 
 bool SessionGrants::has_any(const std::vector<std::string>& names) const {
   const std::lock_guard guard(mutex_);
-  return std::any_of(grants_.begin(), grants_.end(), [&names](const Grant& grant) {
-    return std::any_of(grant->locks.begin(), grant->locks.end(), [&names](const auto& lock) {
-      return std::find(names.begin(), names.end(), lock.name) != names.end();
+  return std::ranges::any_of(grants_, [&names](const Grant& grant) {
+    return std::ranges::any_of(grant->locks, [&names](const auto& lock) {
+      return std::ranges::contains(names, lock.name);
     });
   });
 }
@@ -77,9 +77,9 @@ uint64_t SessionGrants::token_of(const Grant& grant) const {
 
 bool SessionGrants::is_broken(const Grant& grant) const {
   const std::lock_guard guard(mutex_);
-  return std::any_of(
-      grant->locks.begin(), grant->locks.end(),
-      [](const LockGuard::Grant::Lock& lock) { return lock.is_broken || lock.is_superseded; });
+  return std::ranges::any_of(grant->locks, [](const LockGuard::Grant::Lock& lock) {
+    return lock.is_broken || lock.is_superseded;
+  });
 }
 
 void SessionGrants::begin_upgrade(const std::string& name) {
@@ -399,7 +399,7 @@ Result<LockGuard> LockSession::acquire_many(std::vector<std::string> names, Lock
 
 Result<LockGuard> LockSession::acquire_many(const Names& names, Duration wait) {
   std::vector<std::string> all_names = names.exclusive;
-  all_names.insert(all_names.end(), names.shared.begin(), names.shared.end());
+  all_names.append_range(names.shared);
   std::vector<locks::RequestedLock> items;
   for (const std::string& name : all_names) {
     const bool is_shared = items.size() >= names.exclusive.size();
@@ -565,10 +565,10 @@ Result<States> list_all_locks(locks::LockBackend& backend, const std::string& pr
 // Reports the locks that became free, then those that are new or changed. Returns false if
 // `on_change` asks to stop.
 bool report_changes(const States& before, const States& after, const LockSession::See& on_change) {
-  const bool wants_more = std::all_of(before.begin(), before.end(), [&](const auto& lock) {
+  const bool wants_more = std::ranges::all_of(before, [&](const auto& lock) {
     return after.contains(lock.first) || on_change({.name = lock.first});
   });
-  return wants_more && std::all_of(after.begin(), after.end(), [&](const auto& lock) {
+  return wants_more && std::ranges::all_of(after, [&](const auto& lock) {
            const auto previous = before.find(lock.first);
            return (previous != before.end() && previous->second == lock.second) ||
                   on_change(lock.second);

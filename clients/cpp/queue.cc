@@ -208,7 +208,7 @@ Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options)
 Pending<std::vector<uint64_t>> Queue::send_many(const std::vector<std::string>& bodies,
                                                 const Fence* fence) {
   wire::Words words = {"QUEUE.PRODUCEMANY", name_};
-  words.insert(words.end(), bodies.begin(), bodies.end());
+  words.append_range(bodies);
   return wire::send_write(*client_.core_, words, queue_target(name_, fence), as_ids);
 }
 

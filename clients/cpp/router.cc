@@ -36,7 +36,7 @@ size_t Router::index_of(const Address& node) {
 
 bool Router::update_slots(const Reply& slots, int first_slot) {
   if (slots.kind != Reply::Kind::kArray || slots.items.empty() ||
-      !std::all_of(slots.items.begin(), slots.items.end(), is_range)) {
+      !std::ranges::all_of(slots.items, is_range)) {
     return false;
   }
   // A slot that the reply does not list keeps its last known leader, which is as good a guess as

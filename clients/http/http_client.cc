@@ -89,14 +89,14 @@ bool is_read_only_request(const HttpRequest& request) {
 
 bool has_timeout_header(const HttpRequest& request) {
   return request.is_blocking || request.target.contains("timeout=") ||
-         std::any_of(request.headers.begin(), request.headers.end(), [](const auto& header) {
+         std::ranges::any_of(request.headers, [](const auto& header) {
            return equals_ignoring_case(header.first, kTimeoutHeader);
          });
 }
 
 void set_header(std::string_view name, std::string value, HttpRequest& request) {
-  const auto at = std::find_if(request.headers.begin(), request.headers.end(),
-                               [name](const auto& header) { return header.first == name; });
+  const auto at = std::ranges::find_if(request.headers,
+                                       [name](const auto& header) { return header.first == name; });
   if (at == request.headers.end()) {
     request.headers.emplace_back(name, std::move(value));
   } else {
@@ -448,7 +448,7 @@ Status resolve_node_urls(Options& options) {
       text.remove_prefix(text.find("//") + 2);
       text.remove_suffix(text.ends_with('/') ? 1 : 0);
     }
-    if (text.find('@') != text.npos) {  // the error must not quote a password
+    if (text.contains('@')) {  // the error must not quote a password
       return Status(Code::kInvalidArgument, "give an HTTP address without a user or password");
     }
     const std::optional<Address> address = parse_address(text, default_port);

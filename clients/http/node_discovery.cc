@@ -66,15 +66,13 @@ std::string ClusterIdPin::expected_id() {
 
 void ClusterIdPin::record(const Options& options, const std::string& node,
                           std::string_view cluster) {
-  if (cluster.empty() ||
-      std::find(options.nodes.begin(), options.nodes.end(), node) == options.nodes.end()) {
+  if (cluster.empty() || !std::ranges::contains(options.nodes, node)) {
     return;
   }
   const std::lock_guard lock(mutex_);
   seen_cluster_ids_[node] = cluster;
-  const auto agreeing_nodes = static_cast<size_t>(
-      std::count_if(seen_cluster_ids_.begin(), seen_cluster_ids_.end(),
-                    [cluster](const auto& response) { return response.second == cluster; }));
+  const auto agreeing_nodes = static_cast<size_t>(std::ranges::count_if(
+      seen_cluster_ids_, [cluster](const auto& response) { return response.second == cluster; }));
   if (cluster_id_.empty() || 2 * agreeing_nodes > options.nodes.size()) {
     cluster_id_ = cluster;
   }
@@ -95,7 +93,7 @@ void NodeDiscovery::refresh(const Options& options, const std::string& node) {
     return;
   }
   std::erase_if(found.addresses, [&options](const std::string& address) {
-    return std::find(options.nodes.begin(), options.nodes.end(), address) != options.nodes.end();
+    return std::ranges::contains(options.nodes, address);
   });
   if (!found.cluster_id.empty()) {
     const std::lock_guard lock(mutex_);

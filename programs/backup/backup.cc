@@ -382,7 +382,7 @@ ExitCode backup_main(const std::vector<std::string>& words, ConsoleIo& io) {
     return run_command("backup", kIntro, kCommands, words, io);
   }
   std::vector<std::string> full_words = {"create"};
-  full_words.insert(full_words.end(), words.begin(), words.end());
+  full_words.append_range(words);
   return run_command("backup", kIntro, kCommands, full_words, io);
 }
 

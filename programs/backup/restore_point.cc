@@ -39,7 +39,7 @@ bool consume_digits(std::string_view& text, size_t digits, uint64_t max, uint64_
 }
 
 bool consume_one_of(std::string_view& text, std::string_view allowed) {
-  if (text.empty() || allowed.find(text.front()) == allowed.npos) {
+  if (text.empty() || !allowed.contains(text.front())) {
     return false;
   }
   text.remove_prefix(1);
@@ -122,7 +122,7 @@ bool parse_cursor(std::string_view text, std::map<uint64_t, uint64_t>& revisions
   text.remove_prefix(text.find('/') + 1);
   uint64_t group = 0;
   uint64_t revision = 0;
-  if (text.find(':') == text.npos) {
+  if (!text.contains(':')) {
     const bool is_number = consume_number(text, revision) && text.empty();
     revisions[0] = revision;
     return is_number;
@@ -151,7 +151,7 @@ Result<RestorePoint> parse_restore_point(std::string_view text) {
   }
   if (text.starts_with("@")) {
     point.at_ms = parse_seconds(text.substr(1));
-  } else if (text.find('-') != text.npos) {
+  } else if (text.contains('-')) {
     point.at_ms = parse_date(text);
   } else if (point.before.has_value() || !parse_cursor(text, point.revisions)) {
     return invalid_restore_point();

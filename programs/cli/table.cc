@@ -90,7 +90,7 @@ std::string_view next_line(std::string_view& text) {
 }  // namespace
 
 size_t width_of(std::string_view text) {
-  return static_cast<size_t>(std::count_if(text.begin(), text.end(), is_utf8_start_byte));
+  return static_cast<size_t>(std::ranges::count_if(text, is_utf8_start_byte));
 }
 
 std::string wrapped(std::string_view text, size_t indent) {

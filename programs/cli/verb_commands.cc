@@ -101,9 +101,9 @@ std::string example_word(const FieldInfo& field) {
 // Returns a flag and a value to append to the example in a command's help. Only commands that
 // change settings (PUT) get one, because their example would do nothing without a flag.
 std::string example_setting(const VerbCommand& command) {
-  const auto setting = std::find_if(
-      command.fields.begin(), command.fields.end(),
-      [](const FieldInfo& field) { return !field.is_required && !field.rule->example.empty(); });
+  const auto setting = std::ranges::find_if(command.fields, [](const FieldInfo& field) {
+    return !field.is_required && !field.rule->example.empty();
+  });
   const bool has_example_setting = command.route.method == "PUT" && setting != command.fields.end();
   if (!has_example_setting) {
     return "";
@@ -147,7 +147,7 @@ void fill_help_and_flags(VerbCommand& command) {
 // Returns true if any of a request's fields is a list of structs. Such a list cannot be written on
 // a command line, so no subcommand is generated for the request.
 bool has_struct_list_field(const std::vector<FieldInfo>& fields) {
-  return std::any_of(fields.begin(), fields.end(), [](const FieldInfo& field) {
+  return std::ranges::any_of(fields, [](const FieldInfo& field) {
     return !field.items.empty() && !field.items.front().name.empty();
   });
 }

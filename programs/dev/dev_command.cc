@@ -188,7 +188,7 @@ Status make_directories(const DevOptions& options) {
 
 Args flags_of(int node, const DevOptions& options) {
   Args flags = options.nodes.server_flags(node);
-  flags.insert(flags.end(), options.server_arguments.begin(), options.server_arguments.end());
+  flags.append_range(options.server_arguments);
   return flags;
 }
 

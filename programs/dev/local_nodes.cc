@@ -27,7 +27,7 @@ std::string loopback_address(int port) { return str_format("127.0.0.1:{}", port)
 
 system::Program server_program(const std::vector<std::string>& flags) {
   system::Program program = {.argv = {"quorate", "server"}, .path = "/proc/self/exe"};
-  program.argv.insert(program.argv.end(), flags.begin(), flags.end());
+  program.argv.append_range(flags);
   return program;
 }
 

@@ -180,8 +180,8 @@ void LocalCluster::await_all_ready() const {
   for (int attempts = 0; attempts < kReadyPollsMax && !system::StopSignal::is_pending();
        ++attempts) {
     const Result<client::HttpResponse> status = http.call({.target = "/cluster/status"});
-    if (!status.ok() || (status->body.find(R"("ready":false)") == std::string::npos &&
-                         status->body.find(R"("may_stop":false)") == std::string::npos)) {
+    if (!status.ok() || (!status->body.contains(R"("ready":false)") &&
+                         !status->body.contains(R"("may_stop":false)"))) {
       return;
     }
     std::this_thread::sleep_for(kReadyPollInterval);

@@ -88,7 +88,7 @@ bool asks_for_help(std::string_view word) {
 }
 
 quorate::cli::ExitCode run_bench(const Args& words, quorate::cli::ConsoleIo& io) {
-  if (std::any_of(words.begin(), words.end(), asks_for_help)) {
+  if (std::ranges::any_of(words, asks_for_help)) {
     std::cout << quorate::cli::bench_help();
     return quorate::cli::ExitCode::kDone;
   }
@@ -147,10 +147,9 @@ std::vector<TopLevelCommand> service_commands() {
        {},
        cli::completion_flags(cli::exec_flags())}};
   for (const quorate::verb::ServiceInfo& service : quorate::server::all_services()) {
-    const auto found =
-        std::find_if(all.begin(), all.end(), [&service](const TopLevelCommand& command) {
-          return command.name == service.name.singular || command.name == service.name.plural;
-        });
+    const auto found = std::ranges::find_if(all, [&service](const TopLevelCommand& command) {
+      return command.name == service.name.singular || command.name == service.name.plural;
+    });
     if (found != all.end()) {
       found->summary = service.name.description;
       continue;
@@ -297,9 +296,8 @@ int unknown_command(const std::string& name) {
   }
   std::string suggestion(quorate::closest_match(name, known));
   for (const std::string_view group : {"queue", "lock", "cluster", "kv"}) {
-    const auto command =
-        std::find_if(top_level_commands().begin(), top_level_commands().end(),
-                     [group](const TopLevelCommand& each) { return each.name == group; });
+    const auto command = std::ranges::find_if(
+        top_level_commands(), [group](const TopLevelCommand& each) { return each.name == group; });
     const std::string_view intended = quorate::cli::intended_command(name, command->commands);
     if (!intended.empty()) {
       suggestion = str_format("{} {}", group, intended);
@@ -325,8 +323,8 @@ Args move_flags_after_command(Args words) {
   while (!words.empty() && words[0].starts_with("--")) {
     const std::string name = words[0].substr(0, words[0].find('='));
     const auto known = quorate::cli::common_flags();
-    const auto flag = std::find_if(known.begin(), known.end(),
-                                   [&name](const auto& each) { return each.name == name; });
+    const auto flag =
+        std::ranges::find_if(known, [&name](const auto& each) { return each.name == name; });
     if (flag == known.end() || name == "--help") {
       break;
     }

@@ -311,8 +311,7 @@ Status read_resources(std::string_view text, ResourcePool& resources) {
 Result<DiscoveredTests> discover_ctest_tests(const CtestOptions& options) {
   LaunchSpec list_command;
   list_command.argv = {"ctest", "--test-dir", options.folder, "--show-only=json-v1"};
-  list_command.argv.insert(list_command.argv.end(), options.arguments.begin(),
-                           options.arguments.end());
+  list_command.argv.append_range(options.arguments);
   const Result<CapturedOutput> captured = run_and_capture(list_command);
   RETURN_IF_ERROR(captured);
   if (captured->process_exit.exit_code != 0 || captured->process_exit.signal != 0) {

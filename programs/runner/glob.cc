@@ -41,8 +41,7 @@ GlobMatch match(std::span<const std::string> pattern, std::span<const std::strin
 
 bool is_confined_glob(std::string_view pattern) {
   const std::vector<std::string> names = split_path(pattern);
-  return !names.empty() && names.front() != "/" &&
-         std::find(names.begin(), names.end(), "..") == names.end();
+  return !names.empty() && names.front() != "/" && !std::ranges::contains(names, "..");
 }
 
 bool matches_glob(std::string_view pattern, std::string_view path) {
@@ -71,7 +70,7 @@ std::vector<std::string> expand_glob(const std::string& folder, std::string_view
       }
     }
   }
-  std::sort(files.begin(), files.end());
+  std::ranges::sort(files);
   return files;
 }
 

@@ -32,8 +32,7 @@ void feed(std::vector<RegexScanner>& scanners, std::string_view bytes) {
 }
 
 bool any_found(std::vector<RegexScanner>& scanners) {
-  return std::any_of(scanners.begin(), scanners.end(),
-                     [](RegexScanner& each) { return each.finish(); });
+  return std::ranges::any_of(scanners, [](RegexScanner& each) { return each.finish(); });
 }
 
 }  // namespace
@@ -97,8 +96,8 @@ void SingleTestMonitor::handle_output(std::string_view bytes, Instant now) {
   feed(skip_scanners_, bytes);
   feed(timeout_restart_scanners_, bytes);
   // CTest's TIMEOUT_AFTER_MATCH: when the output first matches, a new time limit replaces the old.
-  if (std::any_of(timeout_restart_scanners_.begin(), timeout_restart_scanners_.end(),
-                  [](const RegexScanner& each) { return each.found(); })) {
+  if (std::ranges::any_of(timeout_restart_scanners_,
+                          [](const RegexScanner& each) { return each.found(); })) {
     timeout_restart_scanners_.clear();
     time_limit_ = process_.command.rules.timeout_after_match;
     deadline_ = deadline_after(now, time_limit_);

@@ -149,7 +149,7 @@ Result<DiscoveredTests> discover_gtest_tests(const TestProgramOptions& options) 
     LaunchSpec program;
     program.time_limit = options.time_limit;
     program.argv = {std::filesystem::absolute(path, error).string()};
-    program.argv.insert(program.argv.end(), options.arguments.begin(), options.arguments.end());
+    program.argv.append_range(options.arguments);
     // Unset GoogleTest's sharding variables. The runner chooses the tests of each process, and
     // GoogleTest would skip some of them if it sharded that selection again.
     program.environment_modifications = {"GTEST_TOTAL_SHARDS=unset:", "GTEST_SHARD_INDEX=unset:"};

@@ -185,7 +185,7 @@ std::vector<uint32_t> HistoryStore::run_numbers() const {
       numbers.push_back(number);
     }
   }
-  std::sort(numbers.begin(), numbers.end());
+  std::ranges::sort(numbers);
   return numbers;
 }
 

@@ -202,7 +202,7 @@ int list_certificates(const std::string& directory) {
     return report_failure(
         Status(Code::kNotFound, str_format("{}: {}", directory, error.message())));
   }
-  std::sort(files.begin(), files.end());
+  std::ranges::sort(files);
   for (const std::string& file : files) {
     const Result<std::string> text = describe_certificate(str_format("{}/{}", directory, file));
     std::cout << file << "  " << (text.ok() ? *text : text.status().message()) << "\n";

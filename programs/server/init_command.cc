@@ -212,7 +212,7 @@ Status write_node_files(const ClusterInitSpec& cluster, uint32_t node, const std
   const std::string name = str_format("node-{}", node);
   const std::string folder = cluster.folder(node);
   std::vector<std::string> hosts = cluster.machines.at(node);
-  hosts.insert(hosts.end(), cluster.shared_hosts.begin(), cluster.shared_hosts.end());
+  hosts.append_range(cluster.shared_hosts);
   RETURN_IF_ERROR(
       make_certificate(cluster.directory, {str_format("{}/{}", name, name), name, hosts, true}));
   const Result<std::string> authority = system::read_file(cluster.directory + "/ca.pem");

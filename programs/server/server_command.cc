@@ -225,7 +225,7 @@ std::vector<std::string> collect_warnings(const Config& config, const ConfigSour
   std::vector<std::string> warnings = config_warnings(config);
   const std::vector<std::string> variable_warnings =
       environment_warnings(sources.env_variable_names);
-  warnings.insert(warnings.end(), variable_warnings.begin(), variable_warnings.end());
+  warnings.append_range(variable_warnings);
   constexpr int64_t kCertExpiryWarningDays = 30;
   const Result<int64_t> days = days_left(config.tls_certificate);
   if (config.tls() && days.ok() && *days < kCertExpiryWarningDays) {

@@ -303,9 +303,9 @@ size_t run_mutants(const std::vector<SimulationPlan>& plans, std::string_view on
     if (!only_mutant.empty() && only_mutant != mutant.name) {
       continue;
     }
-    const auto plan = std::find_if(
-        plans.begin(), plans.end(),
-        [&mutant](const SimulationPlan& candidate) { return candidate.name == mutant.plan; });
+    const auto plan = std::ranges::find_if(plans, [&mutant](const SimulationPlan& candidate) {
+      return candidate.name == mutant.plan;
+    });
     ASSERT(plan != plans.end(), "the mutant table names an unknown plan");
     const MutantResult verdict = try_to_catch_mutant(plans, *plan, mutant, jobs);
     ++tested;

@@ -98,10 +98,9 @@ void AssignedBatch::handle(const runner::ProcessEvent& event) {
   // The client has imported some test files to list their tests. If this worker cannot import one,
   // the problem is this machine (it may lack a package) and not the test. Record the error in
   // machine_error_ instead of failing the test.
-  const bool is_in_collected_file =
-      std::any_of(tasks_.begin(), tasks_.end(), [&](const Task& task) {
-        return task.payload.was_collected && task.payload.pytest_file == event.name;
-      });
+  const bool is_in_collected_file = std::ranges::any_of(tasks_, [&](const Task& task) {
+    return task.payload.was_collected && task.payload.pytest_file == event.name;
+  });
   if (!machine_error_ && (event.is_machine_error || (is_error && is_in_collected_file))) {
     machine_error_ = event.report;
     if (is_error) {
@@ -173,8 +172,8 @@ runner::RunOptions AssignedBatch::run_options() const {
 // Adds the environment and working directory that all tasks of the run share.
 runner::LaunchSpec AssignedBatch::with_run_settings(runner::LaunchSpec command) const {
   std::vector<std::string> variables = run_payload_.environment;
-  variables.insert(variables.end(), environment_.begin(), environment_.end());
-  variables.insert(variables.end(), command.environment.begin(), command.environment.end());
+  variables.append_range(environment_);
+  variables.append_range(command.environment);
   // pytest must see only the variables that were set for the run, so unset the worker's own. A
   // variable that only this worker has could make pytest skip tests that fail on the client.
   const bool is_pytest = !run_payload_.pytest_command.empty() || command.adapter == "pytest";
@@ -265,8 +264,8 @@ bool AssignedBatch::cancel_attempt(const std::string& attempt) {
       task.is_reported = task.is_cancelled = has_changed = true;
     }
   }
-  return has_changed && std::all_of(tasks_.begin(), tasks_.end(),
-                                    [](const Task& task) { return task.is_reported; });
+  return has_changed &&
+         std::ranges::all_of(tasks_, [](const Task& task) { return task.is_reported; });
 }
 
 std::vector<std::string> AssignedBatch::cancelled_attempts() const {
@@ -306,10 +305,9 @@ const TestResultRecord* AssignedBatch::record_of(const Task& task) const {
   if (task.record) {
     return &records[*task.record];
   }
-  const auto found =
-      std::find_if(records.begin(), records.end(), [&task](const TestResultRecord& record) {
-        return record.name == task.payload.pytest_test_name;
-      });
+  const auto found = std::ranges::find_if(records, [&task](const TestResultRecord& record) {
+    return record.name == task.payload.pytest_test_name;
+  });
   if (found == records.end()) {
     return nullptr;
   }

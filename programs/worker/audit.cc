@@ -117,9 +117,9 @@ Result<TestExitCode> show_output(const runner::HistoryStore& store, const TestOp
   const Result<runner::PastRun> past_run =
       store.load_run(options.tool_args.size() == 2 ? options.tool_args[1] : std::string());
   RETURN_IF_ERROR(past_run);
-  const auto found = std::find_if(
-      past_run->results.begin(), past_run->results.end(),
-      [&options](const PastResult& result) { return result.test == options.tool_args[0]; });
+  const auto found = std::ranges::find_if(past_run->results, [&options](const PastResult& result) {
+    return result.test == options.tool_args[0];
+  });
   if (found == past_run->results.end() || found->attempt_id.empty()) {
     return Status(Code::kNotFound, str_format("no worker has run {} in the run {}",
                                               options.tool_args[0], past_run->id));

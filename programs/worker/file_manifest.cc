@@ -41,7 +41,7 @@ bool is_below(std::string_view path, std::string_view root) {
 bool has_dot_dot(std::string_view path) { return path.contains("/../") || path.ends_with("/.."); }
 
 bool is_digest(std::string_view text) {
-  return text.size() == kDigestHexLength && std::all_of(text.begin(), text.end(), [](char c) {
+  return text.size() == kDigestHexLength && std::ranges::all_of(text, [](char c) {
            return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
          });
 }
@@ -95,9 +95,8 @@ Result<FileManifest> parse_manifest(std::string_view text) {
     const ManifestFile file = {get_bytes(object, "path"), runner::text_of(object, "digest"),
                                cli::get_number(object, "size"),
                                runner::bool_of(object, "executable"), get_bytes(object, "link")};
-    const bool has_root =
-        std::any_of(manifest.roots.begin(), manifest.roots.end(),
-                    [&file](const std::string& root) { return is_below(file.path, root); });
+    const bool has_root = std::ranges::any_of(
+        manifest.roots, [&file](const std::string& root) { return is_below(file.path, root); });
     if (!has_root || has_dot_dot(file.path) ||
         (file.link_target.empty() && !is_digest(file.digest))) {
       return Status(Code::kInvalidArgument, "the file list has an invalid entry: " + file.path);

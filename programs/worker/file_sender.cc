@@ -33,7 +33,7 @@ Status ArtifactCollector::fetch(const PskStream& worker) {
       return runner::matches_glob(glob, std::string_view(file.path).substr(folder_.size() + 1));
     };
     if (!file.path.starts_with(folder_ + "/") || !file.link_target.empty() ||
-        file.path.contains('\0') || std::none_of(globs_.begin(), globs_.end(), is_match)) {
+        file.path.contains('\0') || std::ranges::none_of(globs_, is_match)) {
       return Status(Code::kInvalidArgument,
                     "the worker offered a file that was not requested: " + file.path);
     }

@@ -137,7 +137,7 @@ class FleetPlanner {
     task.is_exclusive = task.is_exclusive || test.is_serial;
     for (const std::string& lock : test.locks) {
       const std::string name = truncate_name(lock);
-      if (std::find(task.locks.begin(), task.locks.end(), name) == task.locks.end()) {
+      if (!std::ranges::contains(task.locks, name)) {
         task.locks.push_back(name);
       }
     }
@@ -308,8 +308,8 @@ std::vector<FleetTask> tasks_containing(const std::vector<FleetTask>& tasks,
   std::vector<FleetTask> found;
   std::copy_if(tasks.begin(), tasks.end(), std::back_inserter(found), [&](const FleetTask& task) {
     return wanted.contains(task.task.name) ||
-           std::any_of(task.tests.begin(), task.tests.end(),
-                       [&wanted](const std::string& test) { return wanted.contains(test); });
+           std::ranges::any_of(
+               task.tests, [&wanted](const std::string& test) { return wanted.contains(test); });
   });
   return found;
 }

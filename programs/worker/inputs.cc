@@ -465,8 +465,8 @@ Status UploadedInputs::store_chunk(const std::string& run_number, const FileChun
 Status UploadedInputs::reject_digest_mismatch(const std::string& run_number,
                                               std::string_view digest) {
   const std::vector<ManifestFile>& files = uploads_[run_number].manifest.files;
-  const auto file = std::find_if(files.begin(), files.end(),
-                                 [&](const auto& candidate) { return candidate.digest == digest; });
+  const auto file = std::ranges::find_if(
+      files, [&](const auto& candidate) { return candidate.digest == digest; });
   const Status mismatch_error = invalid_upload((file == files.end() ? "a file" : file->path) +
                                                " has changed while it was sent");
   bool is_fatal = false;
@@ -537,9 +537,9 @@ Status UploadedInputs::copy_files(const std::string& run_number,
   // outside this directory tree.
   std::vector<std::pair<std::string, std::string>> links;
   for (auto file = manifest.files.begin(); file != manifest.files.end() && !error; ++file) {
-    const auto root = std::find_if(
-        manifest.roots.begin(), manifest.roots.end(),
-        [&file](const std::string& candidate) { return file->path.starts_with(candidate + "/"); });
+    const auto root = std::ranges::find_if(manifest.roots, [&file](const std::string& candidate) {
+      return file->path.starts_with(candidate + "/");
+    });
     const std::string target =
         str_format("{}/{}{}", run_folder(run_number), root - manifest.roots.begin(),
                    file->path.substr(root->size()));

@@ -222,8 +222,7 @@ Address local_address_of(int socket) {
 
 // Run numbers become part of file paths, so only digits are accepted.
 bool is_number(std::string_view text) {
-  return !text.empty() &&
-         std::all_of(text.begin(), text.end(), [](char c) { return c >= '0' && c <= '9'; });
+  return !text.empty() && std::ranges::all_of(text, [](char c) { return c >= '0' && c <= '9'; });
 }
 
 }  // namespace

@@ -263,7 +263,7 @@ constexpr JsonObjectSchema kRunPayloadSchema = {kRunPayloadFields};
 
 const FieldTypeRule* find_field_rule(const JsonObjectSchema& schema, const std::string& name) {
   const auto rule = std::ranges::find_if(schema.rules, [&name](const FieldTypeRule& each) {
-    return name.find(' ') == name.npos &&
+    return !name.contains(' ') &&
            (str_format(" {} ", each.names)).find(str_format(" {} ", name)) != name.npos;
   });
   if (rule != schema.rules.end()) {
@@ -681,7 +681,7 @@ runner::TestResultRecord summary_of(std::span<const runner::TestResultRecord> re
       str_format("{} and {} more tests", records.front().name.substr(0, kShortTextBytes),
                  records.size() - 1),
       std::vector<runner::Attempt>(1), true};
-  if (std::any_of(records.begin(), records.end(), is_failed_or_unfinished)) {
+  if (std::ranges::any_of(records, is_failed_or_unfinished)) {
     summary.attempts[0].report.outcome = runner::Outcome::kFailed;
   }
   return summary;

@@ -198,7 +198,7 @@ Status add_ignored_files(const std::vector<std::string>& files, const std::strin
     }
     const std::string relative_path = file.substr(root_dir.size()) + "/";
     const auto path_contains = [&relative_path](std::string_view text) {
-      return relative_path.find(text) != relative_path.npos;
+      return relative_path.contains(text);
     };
     const bool is_setup_output =
         fs::path(cut_after_component(options.generated_folders, root_dir, file)).parent_path() ==
@@ -344,9 +344,8 @@ Result<FileManifest> list_project(const ProjectListOptions& options) {
   RETURN_IF_ERROR(status);
   uint64_t bytes = 0;
   for (const std::string& path : paths) {
-    const bool is_outside =
-        std::none_of(manifest.roots.begin(), manifest.roots.end(),
-                     [&path](const std::string& each) { return path.starts_with(each + "/"); });
+    const bool is_outside = std::ranges::none_of(
+        manifest.roots, [&path](const std::string& each) { return path.starts_with(each + "/"); });
     const bool is_probe_file = fs::path(path).filename().string().starts_with(kProbeFilePrefix);
     if (is_outside || is_probe_file ||
         !(fs::is_symlink(path, error) || fs::is_regular_file(path, error))) {
@@ -438,7 +437,7 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
                                " is unknown or has an invalid value; setup must be a string, and "
                                "test, lock, keep, send and omit must be lists of strings");
     }
-    if (name != "test" && std::any_of(texts.begin(), texts.end(), is_invalid_entry)) {
+    if (name != "test" && std::ranges::any_of(texts, is_invalid_entry)) {
       return project_error(folder,
                            "'lock', 'send' and 'omit' must list paths below this folder; 'keep' "
                            "must list names without slashes or wildcards");
@@ -520,8 +519,7 @@ Result<Project> find_project(const std::string& tool) {
       return has_file(folder, name);
     };
     if (project.root.empty() ||
-        (adapter != nullptr && std::any_of(adapter->root_markers.begin(),
-                                           adapter->root_markers.end(), exists_in_folder))) {
+        (adapter != nullptr && std::ranges::any_of(adapter->root_markers, exists_in_folder))) {
       project.root = folder;
     }
     if (project.ignored.folder.empty() && exists_in_folder(kProjectFile)) {

@@ -203,7 +203,7 @@ std::vector<FileShard> selected_shards(const std::vector<std::string>& files,
   std::map<std::string, FileShard> shards;
   for (const std::string& name : only_tests) {
     const std::string file = file_of(name);
-    if (std::find(files.begin(), files.end(), file) == files.end()) {
+    if (!std::ranges::contains(files, file)) {
       continue;
     }
     FileShard& shard = shards[file];
@@ -214,7 +214,7 @@ std::vector<FileShard> selected_shards(const std::vector<std::string>& files,
   }
   std::vector<FileShard> all;
   for (auto& [file, shard] : shards) {
-    if (std::find(only_tests.begin(), only_tests.end(), file) != only_tests.end()) {
+    if (std::ranges::contains(only_tests, file)) {
       shard.names.clear();
     }
     shard.test_count = shard.names.size();
@@ -348,7 +348,7 @@ Result<DiscoveredTests> plan_single_process_pytest(const TestOptions& options,
 std::vector<std::string> files_of_shard(std::vector<std::string> files,
                                         const TestOptions& options) {
   if (options.shard_count > 1) {
-    std::sort(files.begin(), files.end());
+    std::ranges::sort(files);
   }
   std::vector<std::string> chosen;
   for (size_t at = options.shard_index; at < files.size(); at += options.shard_count) {
@@ -374,7 +374,7 @@ std::vector<FileShard> plan_files(const std::vector<std::string>& files, const T
   for (const std::string& file : files_of_shard(files, options)) {
     const std::vector<FileShard> file_shards =
         split_file(file, history_by_file[file], max_duration);
-    shards.insert(shards.end(), file_shards.begin(), file_shards.end());
+    shards.append_range(file_shards);
   }
   return shards;
 }

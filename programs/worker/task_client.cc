@@ -409,7 +409,7 @@ Result<verbs::AuditPage> TaskClient::audit(const NewRun& run) {
     const uint64_t cursor = all.tasks.empty() ? 0 : all.tasks.back().task.value();
     const auto page = call(verbs::Audit{run.name, run.pool, cursor, kPageItems});
     RETURN_IF_ERROR(page);
-    all.tasks.insert(all.tasks.end(), page->tasks.begin(), page->tasks.end());
+    all.tasks.append_range(page->tasks);
     all = {page->state, page->submitted, page->ended, std::move(all.tasks),
            page->more && !page->tasks.empty()};
   } while (all.more);

@@ -701,7 +701,7 @@ int run_detected_tool(HistoryStore& store, Words flags) {
 
 int run_test_command(const Words& words) {
   if ((!words.empty() && (words[0] == "help" || words[0] == "-h")) ||
-      std::find(words.begin(), words.end(), "--help") != words.end()) {
+      std::ranges::contains(words, "--help")) {
     std::cout << test_help();
     return static_cast<int>(TestExitCode::kPassed);
   }

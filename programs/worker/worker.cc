@@ -343,9 +343,9 @@ class Worker {
   void discard_unused_setups() {
     std::erase_if(setups_, [this](const auto& each) {
       const auto& [run, setup] = each;
-      const bool is_wanted = std::any_of(
-          waiting_batches_.begin(), waiting_batches_.end(),
-          [&](const auto& job) { return run_number_of(job.leases.front().attempt) == each.first; });
+      const bool is_wanted = std::ranges::any_of(waiting_batches_, [&](const auto& job) {
+        return run_number_of(job.leases.front().attempt) == each.first;
+      });
       if (!is_wanted && !setup.report) {
         pool_.signal(setup.slot, SIGKILL);
       }
@@ -403,8 +403,7 @@ class Worker {
     while (std::optional<TestProcessSpec> process = job.next_process()) {
       if (!active.resources.empty()) {
         const std::vector<std::string> lines = runner::resource_environment(active.resources);
-        process->command.environment.insert(process->command.environment.end(), lines.begin(),
-                                            lines.end());
+        process->command.environment.append_range(lines);
       }
       if (!active.files.command_prefix.empty()) {
         wrap_in_namespace(active.files.command_prefix, process->command);
@@ -436,7 +435,7 @@ class Worker {
                                 runner::LaunchSpec& command) {
     std::vector<std::string> words = nsenter_prefix;
     words.push_back(std::exchange(command.folder, ""));
-    words.insert(words.end(), command.argv.begin(), command.argv.end());
+    words.append_range(command.argv);
     command.argv = std::move(words);
     command.required_files.clear();
   }

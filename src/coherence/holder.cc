@@ -278,8 +278,8 @@ void CacheHolder::on_notification(NodeId home, const AppliedNotification& notifi
 // ---- leases and invalidations -------------------------------------------------------------------
 
 uint32_t CacheHolder::find_or_add_lease(NodeId home) {
-  const auto found = std::find_if(leases_.begin(), leases_.end(),
-                                  [home](const Lease& lease) { return lease.home == home; });
+  const auto found =
+      std::ranges::find_if(leases_, [home](const Lease& lease) { return lease.home == home; });
   if (found != leases_.end()) {
     return static_cast<uint32_t>(found - leases_.begin());
   }
@@ -392,7 +392,7 @@ bool CacheHolder::invalidate_request(LineId id, const Invalidation& invalidation
 void CacheHolder::count_invalidation(const Invalidation& invalidation, uint32_t scope) {
   std::vector<Region*> regions;
   const auto add = [&regions](Region* region) {
-    if (std::find(regions.begin(), regions.end(), region) == regions.end()) {
+    if (!std::ranges::contains(regions, region)) {
       regions.push_back(region);
     }
   };

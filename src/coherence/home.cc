@@ -135,9 +135,8 @@ CacheHome::Ticket CacheHome::register_write(GroupId id, PendingWrite write, Inst
     // needs an invalidation.
     return ticket;
   }
-  const auto registered =
-      std::find_if(group.writes.begin(), group.writes.end(),
-                   [ticket](const PendingWrite& each) { return each.ticket == ticket; });
+  const auto registered = std::ranges::find_if(
+      group.writes, [ticket](const PendingWrite& each) { return each.ticket == ticket; });
   if (registered != group.writes.end()) {
     if (registered->pending_acks != 0) {
       ++stats_.delayed_writes;
@@ -238,9 +237,8 @@ void CacheHome::finish_write(GroupDirectory& group, const PendingWrite& write) {
 }
 
 CacheHome::PendingWrite& CacheHome::find_write(GroupDirectory& group, Ticket ticket) {
-  const auto found =
-      std::find_if(group.writes.begin(), group.writes.end(),
-                   [ticket](const PendingWrite& write) { return write.ticket == ticket; });
+  const auto found = std::ranges::find_if(
+      group.writes, [ticket](const PendingWrite& write) { return write.ticket == ticket; });
   ASSERT(found != group.writes.end(), "no pending write has this ticket");
   return *found;
 }
@@ -286,7 +284,7 @@ void CacheHome::mark_acknowledged(GroupDirectory& group, PendingWrite& write, si
       other.pending_acks &= ~bit_of(peer_index);
     }
   }
-  std::sort(retained_lines.begin(), retained_lines.end());
+  std::ranges::sort(retained_lines);
   for (const LineId line : write.touched.lines) {
     const auto holders = group.holders.find(line);
     if (holders == group.holders.end() ||
@@ -337,8 +335,8 @@ void CacheHome::finish_acked_invalidations(GroupId id) {
 // ---- messages -----------------------------------------------------------------------------------
 
 std::optional<size_t> CacheHome::peer_index_of(NodeId node) {
-  const auto found = std::find_if(peers_.begin(), peers_.end(),
-                                  [node](const HolderLease& peer) { return peer.node == node; });
+  const auto found =
+      std::ranges::find_if(peers_, [node](const HolderLease& peer) { return peer.node == node; });
   if (found != peers_.end()) {
     return static_cast<size_t>(found - peers_.begin());
   }

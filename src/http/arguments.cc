@@ -142,11 +142,9 @@ std::optional<std::string_view> query_or_header(const Request& request, std::str
 
 Status check_query(const Request& request, std::span<const ParameterDoc> known_parameters) {
   for (const auto& [name, value] : request.query) {
-    if (std::any_of(known_parameters.begin(), known_parameters.end(),
-                    [&name = name](const ParameterDoc& parameter) {
-                      return parameter.location == ParameterLocation::kQuery &&
-                             parameter.name == name;
-                    })) {
+    if (std::ranges::any_of(known_parameters, [&name = name](const ParameterDoc& parameter) {
+          return parameter.location == ParameterLocation::kQuery && parameter.name == name;
+        })) {
       continue;
     }
     std::string names;
@@ -192,7 +190,7 @@ Status check_fields(const json::object& object,
                     std::initializer_list<std::string_view> known_fields) {
   for (const auto& field : object) {
     const std::string_view name(field.key().data(), field.key().size());
-    if (std::find(known_fields.begin(), known_fields.end(), name) == known_fields.end()) {
+    if (!std::ranges::contains(known_fields, name)) {
       return Status(Code::kInvalidArgument, str_format("unknown field '{}'; known here: {}", name,
                                                        join_names(known_fields)));
     }
@@ -352,9 +350,8 @@ Result<state::ReadMode> parse_read_mode(const Request& request) {
   const auto name = request.query_value("consistency");
   const auto bound = request.query_value("bound");
   if (name) {
-    const auto* const found =
-        std::find_if(kConsistencies.begin(), kConsistencies.end(),
-                     [&name](const ConsistencyName& entry) { return entry.name == *name; });
+    const auto* const found = std::ranges::find_if(
+        kConsistencies, [&name](const ConsistencyName& entry) { return entry.name == *name; });
     if (found == kConsistencies.end()) {
       return invalid_field_error("consistency", "linearizable, follower, bounded or eventual");
     }
@@ -380,7 +377,7 @@ Result<bool> wants_sse(const Request& request) {
   if (format) {
     return *format == "events";
   }
-  return accept.find("text/event-stream") != accept.npos;
+  return accept.contains("text/event-stream");
 }
 
 Response event_stream_head(bool use_sse) {

@@ -74,7 +74,7 @@ class AssetFiles {
   void reload_from_disk(const std::string& name) {
     files_.erase(name);
     std::ifstream input(directory_ + "/" + name, std::ios::binary);
-    if (input && name.find('/') == name.npos && !content_type_of(name).empty()) {
+    if (input && !name.contains('/') && !content_type_of(name).empty()) {
       files_.emplace(name, make_static_file(name, {std::istreambuf_iterator<char>(input), {}}));
     }
   }

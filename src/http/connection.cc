@@ -41,8 +41,8 @@ std::string format_allow_header(const std::vector<Method>& methods) {
 
 // True if the path has an empty segment, as in "/v1/kv/" and "/v1/locks//acquire".
 bool has_empty_segment(const RequestTarget& target) {
-  return std::any_of(target.segments.begin(), target.segments.end(),
-                     [](std::string_view segment) { return segment.empty(); });
+  return std::ranges::any_of(target.segments,
+                             [](std::string_view segment) { return segment.empty(); });
 }
 
 // Rejects a request that has a query parameter twice, because it is unclear which value was meant.
@@ -248,10 +248,9 @@ void Connection::dispatch() {
   parser_.reset();
   parsed_bytes_ = 0;
   const auto& headers = exchange->request().headers;
-  const auto host_header_count =
-      std::count_if(headers.begin(), headers.end(), [](const auto& header) {
-        return boost::beast::iequals({header.first.data(), header.first.size()}, "host");
-      });
+  const auto host_header_count = std::ranges::count_if(headers, [](const auto& header) {
+    return boost::beast::iequals({header.first.data(), header.first.size()}, "host");
+  });
   if (host_header_count > 1 || (host_header_count == 0 && !exchange->is_http_1_0())) {
     exchange->send(error_response(Status(
         Code::kInvalidArgument, host_header_count == 0 ? "HTTP/1.1 needs a Host header"

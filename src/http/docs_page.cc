@@ -165,7 +165,7 @@ void write_items(boost::json::array list, SchemaOptions options, JsonWriter& jso
   options.may_be_null = list.size() < original_size;
   options.name = {};
   const bool is_homogeneous =
-      !list.empty() && std::all_of(list.begin(), list.end(), [&](const boost::json::value& each) {
+      !list.empty() && std::ranges::all_of(list, [&](const boost::json::value& each) {
         return json_type_name(each) == json_type_name(list.front());
       });
   if (is_homogeneous && (list.size() == 1 || !list.front().is_object())) {

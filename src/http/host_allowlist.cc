@@ -53,7 +53,7 @@ bool HostAllowlist::allows(std::string_view host) const {
   } else {
     boost::asio::ip::make_address_v6(name, error);
   }
-  return !error || std::find(names_.begin(), names_.end(), name) != names_.end();
+  return !error || std::ranges::contains(names_, name);
 }
 
 }  // namespace quorate::http

@@ -231,7 +231,7 @@ Status JsonFieldSource::finish() {
     for (const auto& field : *object_) {
       std::string_view name = view_of(field.key());
       name.remove_suffix(name.ends_with(kBase64Suffix) ? kBase64Suffix.size() : 0);
-      if (std::find(known_fields_.begin(), known_fields_.end(), name) == known_fields_.end()) {
+      if (!std::ranges::contains(known_fields_, name)) {
         std::string known_names;
         for (const std::string_view known_name : known_fields_) {
           known_names.append(known_names.empty() ? "" : ", ").append(known_name);

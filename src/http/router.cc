@@ -236,7 +236,7 @@ void Router::add(const RouteDoc& doc, Handler handler) {
            "a route with this method and pattern is already registered");
   }
   const Segments& segments = target->segments;
-  const auto first = std::find_if(segments.begin(), segments.end(), is_parameter);
+  const auto first = std::ranges::find_if(segments, is_parameter);
   routes_.push_back({.doc = doc,
                      .segments = segments,
                      .literal_prefix_length = static_cast<size_t>(first - segments.begin()),

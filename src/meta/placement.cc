@@ -114,7 +114,7 @@ class ReplicaPlacer {
     rebalance_by_paths();
     for (auto& group : groups_) {
       ASSERT(group.size() == replica_count_);
-      std::sort(group.begin(), group.end());
+      std::ranges::sort(group);
     }
     return std::move(groups_);
   }
@@ -339,7 +339,7 @@ class LeaderBalancer {
       if (group < current.size()) {
         const size_t node = position_of(input.nodes, current[group]);
         const auto& candidates = candidates_[group];
-        if (std::find(candidates.begin(), candidates.end(), node) != candidates.end()) {
+        if (std::ranges::contains(candidates, node)) {
           assign_leader(group, node);
         }
       }
@@ -396,8 +396,8 @@ class LeaderBalancer {
 
   void set_quotas() {
     quota_.assign(node_count_, 0);
-    const auto leader_count = static_cast<uint32_t>(std::count_if(
-        candidates_.begin(), candidates_.end(), [](const auto& c) { return !c.empty(); }));
+    const auto leader_count = static_cast<uint32_t>(
+        std::ranges::count_if(candidates_, [](const auto& c) { return !c.empty(); }));
     std::vector<size_t> leaders;
     std::vector<QuotaRecipient> recipients;
     for (size_t node = 0; node < node_count_; ++node) {
@@ -443,7 +443,7 @@ class LeaderBalancer {
       std::vector<std::pair<uint64_t, size_t>> scored_groups;
       for (size_t group = 0; group < candidates_.size(); ++group) {
         const auto& candidates = candidates_[group];
-        if (std::find(candidates.begin(), candidates.end(), recipient) != candidates.end()) {
+        if (std::ranges::contains(candidates, recipient)) {
           scored_groups.emplace_back(score(group, recipient), group);
         }
       }
@@ -502,8 +502,7 @@ class LeaderBalancer {
     size_t best = candidates_.size();
     for (size_t group = 0; group < candidates_.size(); ++group) {
       const auto& candidates = candidates_[group];
-      if (leader_[group] == donor &&
-          std::find(candidates.begin(), candidates.end(), recipient) != candidates.end() &&
+      if (leader_[group] == donor && std::ranges::contains(candidates, recipient) &&
           (best == candidates_.size() || score(group, recipient) > score(best, recipient))) {
         best = group;
       }
@@ -647,7 +646,7 @@ std::vector<NodeId> choose_meta_voters(const PlacementInput& input, uint32_t vot
       voters.push_back(ranked[node].node);
     }
   }
-  std::sort(voters.begin(), voters.end());
+  std::ranges::sort(voters);
   return voters;
 }
 

@@ -88,8 +88,8 @@ class ReconcilePlanner {
   }
   [[nodiscard]] bool can_lead(NodeId node) const { return is_voter(node) && caught_up(node); }
   [[nodiscard]] bool has_voting_quorum(const std::vector<NodeId>& voters) const {
-    const auto votes = std::count_if(voters.begin(), voters.end(),
-                                     [this](NodeId node) { return would_vote(node); });
+    const auto votes =
+        std::ranges::count_if(voters, [this](NodeId node) { return would_vote(node); });
     return static_cast<size_t>(votes) >= majority(voters.size());
   }
 
@@ -126,8 +126,8 @@ class ReconcilePlanner {
   // report the group as finished, or the caller would stop checking it. The new node cannot trigger
   // another check itself: for that it needs the cluster map, which it only receives as a learner.
   [[nodiscard]] bool awaits_learner() const {
-    return std::any_of(group_.learners.begin(), group_.learners.end(),
-                       [this](NodeId node) { return !is_voter(node) && !is_learner(node); });
+    return std::ranges::any_of(
+        group_.learners, [this](NodeId node) { return !is_voter(node) && !is_learner(node); });
   }
 
   // Returns a voter that stays in the group and could take over the leadership at once: the
@@ -234,7 +234,7 @@ bool is_alive(const ClusterMap& map, NodeId node) {
 std::vector<NodeId> nodes_involved_in_move(const ClusterMap& map, const Group& group) {
   const std::vector<NodeId> voters = known_voters(group);
   const auto alive =
-      std::count_if(voters.begin(), voters.end(), [&](NodeId node) { return is_alive(map, node); });
+      std::ranges::count_if(voters, [&](NodeId node) { return is_alive(map, node); });
   if (static_cast<size_t>(alive) < majority(voters.size())) {
     return {};
   }
@@ -292,7 +292,7 @@ std::vector<GroupId> groups_allowed_to_move(const ClusterMap& map, uint32_t per_
       continue;
     }
     const std::vector<NodeId> nodes = nodes_involved_in_move(map, group);
-    const bool is_within_limit = std::all_of(nodes.begin(), nodes.end(), [&](NodeId node) {
+    const bool is_within_limit = std::ranges::all_of(nodes, [&](NodeId node) {
       const auto at = moves_per_node.find(node);
       return at == moves_per_node.end() || at->second < per_node_max;
     });

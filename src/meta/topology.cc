@@ -285,9 +285,8 @@ Answer Topology::apply(const RemoveNode& command, Stamp now) {
   if (node->state == NodeState::kRemoved) {
     return Success(PlacementResult{0, 0, map_.generation});
   }
-  const auto dependent_groups =
-      std::count_if(map_.groups.begin(), map_.groups.end(),
-                    [&](const Group& group) { return needs_node(group, node->id); });
+  const auto dependent_groups = std::ranges::count_if(
+      map_.groups, [&](const Group& group) { return needs_node(group, node->id); });
   if (!command.force && dependent_groups > 0) {
     return make_error(Code::kPreconditionFailed,
                       str_format("{} is needed by {} groups; drain it first",
@@ -561,9 +560,9 @@ Result<Node*> Topology::find(NodeId id) {
 // Returns the number of nodes on which data groups may be placed: the active ones with a weight
 // above zero.
 size_t Topology::count_data_nodes() const {
-  return static_cast<size_t>(std::count_if(
-      map_.nodes.begin(), map_.nodes.end(),
-      [](const Node& node) { return node.state == NodeState::kActive && node.weight > 0; }));
+  return static_cast<size_t>(std::ranges::count_if(map_.nodes, [](const Node& node) {
+    return node.state == NodeState::kActive && node.weight > 0;
+  }));
 }
 
 // Fails if, without this node, too few nodes would be left for the replication factor.
@@ -637,9 +636,8 @@ Status Topology::check_address_unused(const std::string& raft_address, NodeId ow
 }
 
 Status Topology::check_can_add(const NodeSpec& spec) const {
-  const auto member_count =
-      std::count_if(map_.nodes.begin(), map_.nodes.end(),
-                    [](const Node& node) { return node.state != NodeState::kRemoved; });
+  const auto member_count = std::ranges::count_if(
+      map_.nodes, [](const Node& node) { return node.state != NodeState::kRemoved; });
   if (static_cast<size_t>(member_count) >= limits::kNodesMax) {
     return make_error(Code::kQuotaExceeded, "the cluster has reached its limit of nodes");
   }
@@ -661,9 +659,8 @@ Status Topology::check_can_add(const NodeSpec& spec) const {
 // more than twice as many entries as a cluster may have nodes.
 void Topology::prune_removed_nodes() {
   while (map_.nodes.size() > 2 * limits::kNodesMax) {
-    const auto oldest = std::find_if(map_.nodes.begin(), map_.nodes.end(), [](const Node& node) {
-      return node.state == NodeState::kRemoved;
-    });
+    const auto oldest = std::ranges::find_if(
+        map_.nodes, [](const Node& node) { return node.state == NodeState::kRemoved; });
     ASSERT(oldest != map_.nodes.end());
     map_.max_pruned_node_id = std::max(map_.max_pruned_node_id, oldest->id);
     map_.nodes.erase(oldest);
@@ -696,7 +693,7 @@ void Topology::reassign_replicas(Node& source, Node& target, Stamp now) {
       changed = true;
     }
     if (changed) {
-      std::sort(group.desired_voters.begin(), group.desired_voters.end());
+      std::ranges::sort(group.desired_voters);
       ++group.epoch;
     }
   }
@@ -720,8 +717,8 @@ void Topology::remove_drained_nodes(Stamp now) {
   bool changed = false;
   for (Node& node : map_.nodes) {
     if (node.state == NodeState::kDraining && node.remove_after_drain &&
-        std::none_of(map_.groups.begin(), map_.groups.end(),
-                     [&](const Group& group) { return needs_node(group, node.id); })) {
+        std::ranges::none_of(map_.groups,
+                             [&](const Group& group) { return needs_node(group, node.id); })) {
       mark_removed(node, now);
       changed = true;
     }

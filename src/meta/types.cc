@@ -44,7 +44,7 @@ GroupId ClusterMap::group_of_slot(uint16_t slot) const {
 }
 
 bool contains(const std::vector<NodeId>& nodes, NodeId node) {
-  return std::find(nodes.begin(), nodes.end(), node) != nodes.end();
+  return std::ranges::contains(nodes, node);
 }
 
 bool is_member(const Members& members, NodeId node) {

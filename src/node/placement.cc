@@ -332,7 +332,7 @@ bool PlacementDriver::is_node_needed() const {
     return true;
   }
   const std::vector<GroupId> local_groups = node_.group_ids();
-  return std::any_of(local_groups.begin(), local_groups.end(), [this](GroupId id) {
+  return std::ranges::any_of(local_groups, [this](GroupId id) {
     const raft::Node& raft = std::as_const(node_).group(id)->raft();
     const raft::Config& config = raft.config();
     return !raft.leader().none() && (meta::contains(config.voters, node_.id()) ||

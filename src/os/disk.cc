@@ -240,7 +240,7 @@ Result<std::vector<std::string>> Disk::list(const std::string& requested_path) {
   if (error != 0) {
     return errno_status("list " + path, error);
   }
-  std::sort(names.begin(), names.end());
+  std::ranges::sort(names);
   return names;
 }
 

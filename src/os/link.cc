@@ -295,7 +295,7 @@ void PeerLink::queue(OutgoingFrame outgoing) {
   if (outgoing.priority == SendPriority::kUrgent) {
     // Insert the urgent frame before the first ordinary frame, but never before the handshake
     // message (hello) or before a frame that is partly sent.
-    position = std::find_if(outgoing_.begin(), outgoing_.end(), [this](const OutgoingFrame& other) {
+    position = std::ranges::find_if(outgoing_, [this](const OutgoingFrame& other) {
       const bool is_partly_sent = &other == &outgoing_.front() && front_sent_bytes_ > 0;
       return other.priority == SendPriority::kFifoOrder && other.header_bytes > 0 &&
              !is_partly_sent;

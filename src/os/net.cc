@@ -329,8 +329,8 @@ bool Net::Core::should_keep_newer(const PeerLink& older, const PeerLink& newer,
 }
 
 std::shared_ptr<PeerLink> Net::Core::take_handshaking(PeerLink& link) {
-  const auto found = std::find_if(handshaking_.begin(), handshaking_.end(),
-                                  [&](const auto& each) { return each.get() == &link; });
+  const auto found =
+      std::ranges::find_if(handshaking_, [&](const auto& each) { return each.get() == &link; });
   if (found == handshaking_.end()) {
     return nullptr;
   }
@@ -478,7 +478,7 @@ bool Net::Core::send(NodeId id, std::string frame, PeerLink::SendPriority priori
     link->flush();
     return true;
   }
-  if (std::find(unflushed_.begin(), unflushed_.end(), link) == unflushed_.end()) {
+  if (!std::ranges::contains(unflushed_, link)) {
     unflushed_.push_back(link);
     if (unflushed_.size() == 1) {
       loop_.defer(Loop::Phase::kSend, lifetime_.guard([this] { flush(); }));

@@ -351,8 +351,7 @@ void UringEngine::wait_for_writes() {
     return file->is_direct_write;
   };
   const size_t unsubmitted = ::io_uring_sq_ready(&ring_);
-  while (in_flight_.size() > unsubmitted &&
-         std::any_of(in_flight_.begin(), in_flight_.end(), is_direct_write)) {
+  while (in_flight_.size() > unsubmitted && std::ranges::any_of(in_flight_, is_direct_write)) {
     io_uring_cqe* entry = nullptr;
     const int rc = ::io_uring_wait_cqe(&ring_, &entry);
     ASSERT(rc == 0 || rc == -EINTR, "io_uring_wait_cqe() failed");

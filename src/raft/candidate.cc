@@ -182,8 +182,8 @@ void Node::Core::request_pre_vote(NodeId node) {
 void Node::Core::record_vote(NodeId from, bool granted) {
   auto& candidate = std::get<Candidate>(role);
   auto& votes = candidate.votes;
-  const auto recorded = std::find_if(votes.begin(), votes.end(),
-                                     [&](const auto& entry) { return entry.first == from; });
+  const auto recorded =
+      std::ranges::find_if(votes, [&](const auto& entry) { return entry.first == from; });
   if (recorded != votes.end() || !is_voter(configs.newest(), from)) {
     return;
   }

@@ -181,7 +181,7 @@ ConfigChange read_change(Reader& in) {
 }  // namespace
 
 bool contains(const std::vector<NodeId>& sorted, NodeId node) {
-  return std::find(sorted.begin(), sorted.end(), node) != sorted.end();
+  return std::ranges::contains(sorted, node);
 }
 
 bool is_voter(const Config& config, NodeId node) {
@@ -207,7 +207,7 @@ bool is_well_formed(const Config& config) {
     }
   }
   const auto is_voting = [&config](NodeId node) { return is_voter(config, node); };
-  return std::none_of(config.learners.begin(), config.learners.end(), is_voting) &&
+  return std::ranges::none_of(config.learners, is_voting) &&
          std::includes(config.outgoing.begin(), config.outgoing.end(), config.learners_next.begin(),
                        config.learners_next.end());
 }
@@ -336,9 +336,8 @@ void ConfigHistory::add(const Entry& entry) {
   if (!change.ok()) {
     return;
   }
-  const auto at = std::find_if(
-      entries_.begin(), entries_.end(),
-      [&](const ConfigEntry& config_entry) { return config_entry.index >= entry.index; });
+  const auto at = std::ranges::find_if(
+      entries_, [&](const ConfigEntry& config_entry) { return config_entry.index >= entry.index; });
   // If the entry was lost on disk and has been fetched again from a peer, its configuration may
   // still be in the list.
   if (at != entries_.end() && at->index == entry.index) {

@@ -96,7 +96,7 @@ bool Node::Core::lacks_committed(const Append& append) const {
     return false;
   }
   return contradicts_committed(append.previous, append.previous_term) ||
-         std::any_of(append.entries.begin(), append.entries.end(), [this](const Entry& entry) {
+         std::ranges::any_of(append.entries, [this](const Entry& entry) {
            return contradicts_committed(entry.index, entry.term);
          });
 }
@@ -358,9 +358,8 @@ void Node::Core::on_repair(NodeId from, const RepairRequest& request) {
     entries.truncate(last - first + 1);
     return answer_repair(from, std::move(entries));
   }
-  const bool is_pending =
-      std::any_of(pending_repairs.begin(), pending_repairs.end(),
-                  [&](const PendingRepair& repair) { return repair.peer == from; });
+  const bool is_pending = std::ranges::any_of(
+      pending_repairs, [&](const PendingRepair& repair) { return repair.peer == from; });
   if (is_pending || pending_repairs.size() >= 2 * limits::kReplicasMax) {
     return;
   }
@@ -388,7 +387,7 @@ void Node::Core::on_hole(const LogHole& hole) {
   const auto covers_hole = [&](const LogHole& known_hole) {
     return known_hole.first <= hole.first && hole.last <= known_hole.last;
   };
-  if (std::any_of(log.holes().begin(), log.holes().end(), covers_hole)) {
+  if (std::ranges::any_of(log.holes(), covers_hole)) {
     return;  // already known, and already requested from the peers
   }
   log.add_hole(hole);

@@ -116,7 +116,7 @@ bool Node::Core::appends_replace_heartbeat() const {
       now - leader.last_heartbeat_at >= options.heartbeat_interval * kHeartbeatsSkippedMax) {
     return false;
   }
-  return std::all_of(leader.peers.begin(), leader.peers.end(), [&](const Progress& peer) {
+  return std::ranges::all_of(leader.peers, [&](const Progress& peer) {
     return peer.state == ProgressState::kReplicate && peer.next <= log.last() &&
            peer.next >= log.first_cached() && peer.may_append(options) && !peer.vote_unreliable &&
            now - peer.last_contact < options.heartbeat_interval;
@@ -275,11 +275,10 @@ bool Node::Core::may_quiesce() const {
   // on_link() resumes the heartbeats when a follower reconnects.
   const Duration active_window = timeout_min * timeout_factor();
   return now - quorum_contact_time() < active_window &&
-         std::all_of(
-             leader.peers.begin(), leader.peers.end(),
+         std::ranges::all_of(
+             leader.peers,
              [&](const Progress& peer) {
-               return std::find(disconnected_peers.begin(), disconnected_peers.end(), peer.node) !=
-                          disconnected_peers.end() ||
+               return std::ranges::contains(disconnected_peers, peer.node) ||
                       (peer.match == last && peer.applied == last &&
                        peer.state == ProgressState::kReplicate && !peer.vote_unreliable &&
                        now - peer.last_contact < active_window);
@@ -704,8 +703,8 @@ bool Node::Core::try_handle_ack(const AppendAck& ack, NodeId from) {
 
 void Node::Core::on_log_read(NodeId node, Index first, Entries entries) {
   entries.truncate(limits::kAppendEntriesMax);  // the disk read is limited in bytes, not in entries
-  const auto pending_repair = std::find_if(
-      pending_repairs.begin(), pending_repairs.end(),
+  const auto pending_repair = std::ranges::find_if(
+      pending_repairs,
       [&](const PendingRepair& repair) { return repair.peer == node && repair.first == first; });
   if (pending_repair != pending_repairs.end()) {
     pending_repairs.erase(pending_repair);

@@ -324,8 +324,8 @@ Index Log::intact_through() const {
 
 bool Log::is_last_entry_lost() const {
   return (!holes_.empty() && holes_.back().last == last_) ||
-         std::any_of(repairs_.begin(), repairs_.end(),
-                     [&](const HoleRepair& repair) { return repair.index == last_; });
+         std::ranges::any_of(repairs_,
+                             [&](const HoleRepair& repair) { return repair.index == last_; });
 }
 
 void Log::add_hole(LogHole hole) {
@@ -345,15 +345,14 @@ void Log::add_hole(LogHole hole) {
     hole.last = std::max(hole.last, other.last);
     return true;
   });
-  const auto at = std::find_if(holes_.begin(), holes_.end(),
-                               [&](const LogHole& other) { return other.first > hole.last; });
+  const auto at =
+      std::ranges::find_if(holes_, [&](const LogHole& other) { return other.first > hole.last; });
   holes_.insert(at, hole);
 }
 
 bool Log::repair_entry(const Entry& entry) {
-  const auto at = std::find_if(holes_.begin(), holes_.end(), [&](const LogHole& hole) {
-    return overlaps(hole, entry.index, entry.index);
-  });
+  const auto at = std::ranges::find_if(
+      holes_, [&](const LogHole& hole) { return overlaps(hole, entry.index, entry.index); });
   // Entries with the same index and term are the same entry (Log Matching, section 5.3 of the Raft
   // paper).
   if (at == holes_.end() || term_at(entry.index) != entry.term) {
@@ -366,9 +365,8 @@ bool Log::repair_entry(const Entry& entry) {
     holes_.insert(next, LogHole{entry.index.next(), hole.last});
   }
   if (hole.first < entry.index) {
-    const auto next_hole = std::find_if(holes_.begin(), holes_.end(), [&](const LogHole& other) {
-      return other.first > hole.first;
-    });
+    const auto next_hole = std::ranges::find_if(
+        holes_, [&](const LogHole& other) { return other.first > hole.first; });
     holes_.insert(next_hole, LogHole{hole.first, entry.index.previous()});
   }
   const auto position =

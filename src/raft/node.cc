@@ -1202,9 +1202,8 @@ void Node::Core::on_snapshot(NodeId from, SnapshotChunk& chunk) {
 // `last`. The state machine is stuck before such a hole. If the peers have compacted those entries,
 // only installing their snapshot gets it past the hole.
 bool Node::Core::has_hole_ahead(Index last) const {
-  return std::any_of(log.holes().begin(), log.holes().end(), [&](const LogHole& hole) {
-    return hole.first > applied && hole.first <= last;
-  });
+  return std::ranges::any_of(
+      log.holes(), [&](const LogHole& hole) { return hole.first > applied && hole.first <= last; });
 }
 
 void Node::Core::answer_snapshot(const SnapshotMeta& meta, uint64_t offset, bool done) {

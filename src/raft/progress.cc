@@ -140,9 +140,8 @@ bool ReadQueue::add(uint64_t context, NodeId from, Index index) {
 }
 
 void ReadQueue::cancel(uint64_t context) {
-  const auto retried = std::find_if(reads_.begin(), reads_.end(), [&](const PendingRead& read) {
-    return read.from.none() && read.context == context;
-  });
+  const auto retried = std::ranges::find_if(
+      reads_, [&](const PendingRead& read) { return read.from.none() && read.context == context; });
   if (retried != reads_.end()) {
     if (retried->round == 0) {
       --reads_without_round_;

@@ -413,7 +413,7 @@ std::string_view add_library(Call& call, std::string_view source, bool replaces,
   }
   Call::require(!function_words.empty(), "ERR No functions registered");
   StringList words = {"_library", name, hash, source};
-  words.insert(words.end(), function_words.begin(), function_words.end());
+  words.append_range(function_words);
   run_nested_write_or_fail(call, words);
   return name;
 }
@@ -465,8 +465,7 @@ void describe_library(const StringList& words, bool with_code, ReplyWriter& repl
     const auto has_flag = [&](std::string_view flag) {
       return (words[at + 1][0] & script_flag(flag)) != 0;
     };
-    reply.set(
-        static_cast<size_t>(std::count_if(kScriptFlags.begin(), kScriptFlags.end(), has_flag)));
+    reply.set(static_cast<size_t>(std::ranges::count_if(kScriptFlags, has_flag)));
     for (const std::string_view flag : kScriptFlags) {
       if (has_flag(flag)) {
         reply.simple(flag);
@@ -632,7 +631,7 @@ std::string_view function_name_error(std::string_view name) {
   if (name.size() > kNameBytesMax) {
     return "ERR the name of a library or function has at most 256 bytes";
   }
-  if (!name.empty() && std::all_of(name.begin(), name.end(), is_allowed)) {
+  if (!name.empty() && std::ranges::all_of(name, is_allowed)) {
     return "";
   }
   return "ERR Library names can only contain letters, numbers, or underscores(_) and must be "

@@ -42,8 +42,7 @@ std::string normalize_event_flags(std::string_view input_flags) {
   Call::require(input_flags.find_first_not_of("Ag$lshzxetdnKE") == std::string_view::npos,
                 "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - "
                 "Invalid event class character. Use 'Ag$lshzxeKEtdn'.");
-  const bool has_all =
-      has_flag('A') || std::all_of(kAllEventClasses.begin(), kAllEventClasses.end(), has_flag);
+  const bool has_all = has_flag('A') || std::ranges::all_of(kAllEventClasses, has_flag);
   std::string flags = has_all ? "A" : "";
   for (const char flag : std::string_view(has_all ? "nKE" : "g$lshzxetdnKE")) {
     flags.append(has_flag(flag) ? 1 : 0, flag);

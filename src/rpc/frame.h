@@ -142,8 +142,8 @@ class Outbox {
 
   // True if no item was added since the last flush.
   [[nodiscard]] bool empty() const {
-    return std::none_of(peers_.begin(), peers_.end(),
-                        [](const OpenFrame& open_frame) { return open_frame.items > 0; });
+    return std::ranges::none_of(peers_,
+                                [](const OpenFrame& open_frame) { return open_frame.items > 0; });
   }
   // The number of the frame that would contain the next item for this peer.
   [[nodiscard]] uint64_t open_frame_number(NodeId peer) { return open_frame_for(peer).number; }

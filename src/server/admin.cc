@@ -142,7 +142,7 @@ http::PeerStatus peer_status(const raft::PeerView& peer, Index last) {
 void fill_from_replica(const node::Group& group, NodeId self, http::GroupStatus& status) {
   const node::GroupView view = group.view();
   const auto contains_self = [self](const std::vector<NodeId>& nodes) {
-    return std::find(nodes.begin(), nodes.end(), self) != nodes.end();
+    return std::ranges::contains(nodes, self);
   };
   if (contains_self(view.config.voters) || !view.leader.none()) {
     status.leader = view.leader;
@@ -329,7 +329,7 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
     }
     for (const http::GroupStatus& group : status.groups) {
       const auto contains_node = [&node](const std::vector<NodeId>& members) {
-        return std::find(members.begin(), members.end(), node.id) != members.end();
+        return std::ranges::contains(members, node.id);
       };
       if (group.leader == node.id) {
         ++node.leader_count;
@@ -364,8 +364,8 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
     // An idle group sends no Raft heartbeats, so it does not notice that its leader or its majority
     // has failed. Use the heartbeats between nodes instead, and show no leader in those cases.
     const auto is_alive = [this](NodeId node) { return deps_.node.peers().is_alive(node); };
-    const auto live_voter_count = static_cast<size_t>(
-        std::count_if(group_status.voters.begin(), group_status.voters.end(), is_alive));
+    const auto live_voter_count =
+        static_cast<size_t>(std::ranges::count_if(group_status.voters, is_alive));
     if (!group_status.leader.none() &&
         (!is_alive(group_status.leader) || 2 * live_voter_count <= group_status.voters.size())) {
       group_status.leader = NodeId();

@@ -1076,7 +1076,7 @@ bool NodeRuntime::can_transfer_leadership() const {
   for (const GroupId id : node_->group_ids()) {
     const node::Group& group = *std::as_const(*node_).group(id);
     const std::vector<raft::PeerView> peers = group.raft().peers();
-    if (group.is_leader() && std::any_of(peers.begin(), peers.end(), can_take_over)) {
+    if (group.is_leader() && std::ranges::any_of(peers, can_take_over)) {
       return true;
     }
   }

@@ -173,7 +173,7 @@ std::string Decimal::text() const {
   if (is_negative) {
     reversed += "-";
   }
-  std::reverse(reversed.begin(), reversed.end());
+  std::ranges::reverse(reversed);
   return reversed;
 }
 

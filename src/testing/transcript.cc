@@ -209,7 +209,7 @@ std::vector<fs::path> transcripts_of(const std::string& directory) {
        fs::directory_iterator(repository_path(directory), error)) {
     if (entry.path().extension() == ".txt") paths.push_back(entry.path());
   }
-  std::sort(paths.begin(), paths.end());
+  std::ranges::sort(paths);
   return paths;
 }
 

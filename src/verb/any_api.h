@@ -193,8 +193,8 @@ class AnyApi {
 // Finds the typed Api of the state machine M in the list of all services.
 template <class M>
 [[nodiscard]] ApiOf<M>& api_of(std::span<const AnyApi> apis) {
-  const auto found = std::find_if(apis.begin(), apis.end(),
-                                  [](const AnyApi& api) { return api.service() == M::kService; });
+  const auto found =
+      std::ranges::find_if(apis, [](const AnyApi& api) { return api.service() == M::kService; });
   ASSERT(found != apis.end(), "the service must be in the list of services");
   return found->template typed<M>();
 }

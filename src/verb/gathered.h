@@ -60,7 +60,7 @@ template <class PageCodec, class Done>
     std::string combined;
     codec.encode(merge_answers(results), combined);
     const auto has_answer = [](const std::string& answer) { return !answer.empty(); };
-    const auto first = std::find_if(results.answers.begin(), results.answers.end(), has_answer);
+    const auto first = std::ranges::find_if(results.answers, has_answer);
     // Free the memory by swapping; assigning an empty string would keep the capacity.
     std::for_each(first, results.answers.end(),
                   [](std::string& answer) { std::string().swap(answer); });

@@ -25,8 +25,8 @@ template <class Page, class Item, class Less>
   }
   std::stable_sort(all_items.begin(), all_items.end(), less);
   if constexpr (requires { merged.more; }) {
-    merged.more = all_items.size() > max || std::any_of(pages.begin(), pages.end(),
-                                                        [](const Page& page) { return page.more; });
+    merged.more = all_items.size() > max ||
+                  std::ranges::any_of(pages, [](const Page& page) { return page.more; });
     all_items.resize(std::min(all_items.size(), max));
   }
   return merged;

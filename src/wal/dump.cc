@@ -289,7 +289,7 @@ Result<DumpResult> dump_path(const std::string& path, const DumpOptions& options
   for (const auto& entry : std::filesystem::directory_iterator(path, error)) {
     files.push_back(entry.path());
   }
-  std::sort(files.begin(), files.end());
+  std::ranges::sort(files);
   DumpResult combined;
   for (const auto& file : files) {
     const auto file_dump = dump_file(file, options);

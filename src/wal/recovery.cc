@@ -204,7 +204,7 @@ void LogReplayer::truncate_guessed_terms(RebuiltGroup& group) {
   const std::vector<TermRun> runs = group.log.terms();
   for (const LogHole& hole : group.log.holes()) {
     const Term guessed_term = group.log.term_at(hole.first);
-    const bool is_contradicted = std::any_of(runs.begin(), runs.end(), [&](const TermRun& run) {
+    const bool is_contradicted = std::ranges::any_of(runs, [&](const TermRun& run) {
       return run.first > hole.first && run.term < guessed_term;
     });
     if (is_contradicted) {
@@ -303,8 +303,7 @@ void LogReplayer::apply_records(RebuiltGroup& group, const DirectoryItem& item,
     if (verify_payloads_ && !items.is_payload_intact(record)) {
       group.log.put(index, index, EntryRun{});
     }
-    const bool is_preloaded = std::find(preloaded_kinds_.begin(), preloaded_kinds_.end(),
-                                        record.kind) != preloaded_kinds_.end();
+    const bool is_preloaded = std::ranges::contains(preloaded_kinds_, record.kind);
     const auto at =
         std::lower_bound(group.preloaded_indexes.begin(), group.preloaded_indexes.end(), index);
     const bool is_listed = at != group.preloaded_indexes.end() && *at == index;

@@ -21,7 +21,7 @@ namespace {
 bool may_have_hidden_entries(const RecoveredLog& recovered, const Options& options,
                              std::span<const RecoveredGroup> groups) {
   return recovered.had_read_error && options.is_sole_replica != nullptr &&
-         std::any_of(groups.begin(), groups.end(), [&](const RecoveredGroup& group) {
+         std::ranges::any_of(groups, [&](const RecoveredGroup& group) {
            const bool may_have_lost_data = recovered.was_truncated ||
                                            recovered.may_have_lost_groups || group.tail_suspect ||
                                            !group.holes.empty();

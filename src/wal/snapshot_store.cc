@@ -269,7 +269,7 @@ void FileSnapshotStore::insert(const SnapshotInfo& info) {
   CompleteSnapshots& snapshots = complete_[info.group];
   std::erase_if(snapshots,
                 [&](const auto& snapshot) { return is_same_snapshot(snapshot->info, info); });
-  const auto at = std::find_if(snapshots.begin(), snapshots.end(), [&](const auto& snapshot) {
+  const auto at = std::ranges::find_if(snapshots, [&](const auto& snapshot) {
     return std::pair(snapshot->info.index, snapshot->info.term) > std::pair(info.index, info.term);
   });
   snapshots.insert(at, std::make_shared<CompleteSnapshot>(CompleteSnapshot{info}));
@@ -321,9 +321,9 @@ void FileSnapshotStore::on_published(const SnapshotInfo& info, std::string_view 
 bool FileSnapshotStore::has_complete_snapshot(const SnapshotInfo& info) const {
   const auto snapshots = complete_.find(info.group);
   return snapshots != complete_.end() &&
-         std::any_of(
-             snapshots->second.begin(), snapshots->second.end(),
-             [&info](const auto& snapshot) { return is_same_snapshot(snapshot->info, info); });
+         std::ranges::any_of(snapshots->second, [&info](const auto& snapshot) {
+           return is_same_snapshot(snapshot->info, info);
+         });
 }
 
 std::vector<SnapshotInfo> FileSnapshotStore::list() const {

@@ -117,7 +117,7 @@ Result<json::array> fetch_principals(CommandContext& context, std::string_view k
     RETURN_IF_ERROR(response);
     const json::object page = response_object(response);
     const json::array& names = get_list(page, kind);
-    principals.insert(principals.end(), names.begin(), names.end());
+    principals.append_range(names);
     if (names.empty() || !get_flag(page, "more")) {
       return principals;
     }

@@ -286,8 +286,8 @@ std::string groups_table(CommandContext& context, const json::object& status) {
 
 bool all_groups_have_leaders(const json::object& status) {
   const std::vector<json::object> groups = get_objects(status, "groups");
-  return std::all_of(groups.begin(), groups.end(),
-                     [](const json::object& group) { return get_number(group, "leader") != 0; });
+  return std::ranges::all_of(
+      groups, [](const json::object& group) { return get_number(group, "leader") != 0; });
 }
 
 // ---- commands -----------------------------------------------------------------------------------
@@ -328,7 +328,7 @@ ExitCode events(CommandContext& context) {
       context.call({.target = "/cluster/events?limit=" + percent_encode(limit)});
   return print_response(context, response, [](const json::object& response_json) {
     std::vector<json::object> list = get_objects(response_json, "events");
-    std::reverse(list.begin(), list.end());
+    std::ranges::reverse(list);
     std::string text;
     for (const json::object& event : list) {
       text += str_format("{}  {}", format_local_time(get_number(event, "at_ms")),

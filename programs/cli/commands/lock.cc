@@ -119,8 +119,8 @@ const Command kLockCommands[] = {
 bool is_command(const std::string& word) {
   const std::span<const Command> commands = lock_commands();
   return word == "help" || word == "--help" || word == "-h" ||
-         std::any_of(commands.begin(), commands.end(),
-                     [&word](const Command& command) { return command.name == word; });
+         std::ranges::any_of(commands,
+                             [&word](const Command& command) { return command.name == word; });
 }
 
 }  // namespace
@@ -139,7 +139,7 @@ constexpr std::string_view kLockIntro =
 // "lock NAME -- CMD" is short for "lock run NAME -- CMD". The short form is recognised by the "--".
 ExitCode lock_main(const std::vector<std::string>& words, ConsoleIo& io) {
   std::vector<std::string> full_words = words;
-  const bool has_command = std::find(words.begin(), words.end(), "--") != words.end();
+  const bool has_command = std::ranges::contains(words, "--");
   // In 0.3.0, "lock list -- X" ran X, and "lock ls -- X" listed locks. Neither may do the other.
   if (has_command && (words[0] == "list" || words[0] == "ls")) {
     io.error(
@@ -422,7 +422,7 @@ class LockWatchPrinter {
       type = get_bytes(event->body->tree.get_object(), "type");
     }
     // An error, which has no type, is no progress. The node ends the stream after it.
-    made_progress_ = made_progress_ || line.find(R"("type":)") != std::string::npos;
+    made_progress_ = made_progress_ || line.contains(R"("type":)");
     if (type != "lock" && type != "free") {
       return true;
     }

@@ -692,8 +692,7 @@ void warn_of_self_deadlock(CommandContext& context, const LockRunOptions& option
   const char* const name = std::getenv("QUORATE_LOCK_NAME");
   const char* const owner = std::getenv("QUORATE_LOCK_OWNER");
   const bool is_held =
-      name != nullptr && owner != nullptr &&
-      std::find(options.names.begin(), options.names.end(), name) != options.names.end();
+      name != nullptr && owner != nullptr && std::ranges::contains(options.names, name);
   if (is_held && !options.has_explicit_owner && options.wait > Duration() &&
       !context.arguments().has("--shared")) {
     context.io().error(

@@ -434,7 +434,7 @@ ExitCode stream_main(const std::vector<std::string>& words, ConsoleIo& io) {
   const auto is_help = [](const std::string& word) {
     return word == "help" || word == "--help" || word == "-h";
   };
-  const bool wants_help = std::any_of(words.begin(), words.end(), is_help);
+  const bool wants_help = std::ranges::any_of(words, is_help);
   // The index of the subcommand in `words`: normally 0, but 1 after "help", as in "help run".
   const size_t command_index = !words.empty() && is_help(words.front()) ? 1 : 0;
   const bool is_for_engine = words.size() > command_index &&

@@ -312,10 +312,9 @@ class TopDashboard {
       }
     }
     const json::array& groups = get_list(status_, "groups");
-    const auto groups_with_leader =
-        std::count_if(groups.begin(), groups.end(), [](const json::value& group) {
-          return group.is_object() && get_number(group.get_object(), "leader") != 0;
-        });
+    const auto groups_with_leader = std::ranges::count_if(groups, [](const json::value& group) {
+      return group.is_object() && get_number(group.get_object(), "leader") != 0;
+    });
     return str_format("cluster {}   {} of {} nodes respond   {} of {} groups have a leader",
                       get_bytes(status_, "cluster"), responding, nodes_.size(), groups_with_leader,
                       groups.size());

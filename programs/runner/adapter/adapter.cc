@@ -55,12 +55,12 @@ std::optional<std::string> capture_stdout(const LaunchSpec& command) {
 
 std::vector<std::string> concat(std::vector<std::string> words,
                                 const std::vector<std::string>& extra_args) {
-  words.insert(words.end(), extra_args.begin(), extra_args.end());
+  words.append_range(extra_args);
   return words;
 }
 
 bool is_one_of(std::string_view word, std::span<const std::string_view> words) {
-  return std::find(words.begin(), words.end(), word) != words.end();
+  return std::ranges::contains(words, word);
 }
 
 std::string_view trimmed(std::string_view text) {

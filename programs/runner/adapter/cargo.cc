@@ -295,7 +295,7 @@ class CargoReader final : public ReportReader {
     const Instant started_at =
         std::exchange(program_.running_since, {}).value_or(program_.started_at);
     auto by_name = end_times;
-    std::sort(by_name.begin(), by_name.end());
+    std::ranges::sort(by_name);
     const size_t threads = count_threads();
     for (size_t at = 0; at < by_name.size(); ++at) {
       const Instant start = at < threads ? started_at : end_times[at - threads].second;

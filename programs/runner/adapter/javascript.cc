@@ -117,7 +117,7 @@ ShardableFiles list_jest_files(LaunchSpec command, const SuiteRequest& request) 
   if (bool_of(global, "collectCoverage")) {
     return {files, kCoverageReason};
   }
-  if (has_setup(global) || std::any_of(projects.begin(), projects.end(), has_setup)) {
+  if (has_setup(global) || std::ranges::any_of(projects, has_setup)) {
     return {files, kGlobalSetupReason};
   }
   if (std::atoi(text_of(shown_config, "version").c_str()) < kVersionWithShards ||

@@ -272,7 +272,7 @@ std::vector<TimelineBox> layout_boxes(const std::string& worker,
     free_at.resize(std::max<size_t>(free_at.size(), box.row + 1));
     const auto is_free = [&](Instant end) { return end <= box.attempt->started_at + kOverlapMax; };
     if (!is_free(free_at[box.row])) {
-      const auto free_row = std::find_if(free_at.begin(), free_at.end(), is_free);
+      const auto free_row = std::ranges::find_if(free_at, is_free);
       box.row = static_cast<uint32_t>(free_row - free_at.begin());
       free_at.resize(std::max<size_t>(free_at.size(), box.row + 1));
     }

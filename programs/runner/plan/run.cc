@@ -172,8 +172,7 @@ LocalRun::ProcessState LocalRun::make_process_state(TestProcessSpec spec) {
   }
   if (!process.resources.empty()) {
     const std::vector<std::string> lines = resource_environment(process.resources);
-    process.command.environment.insert(process.command.environment.end(), lines.begin(),
-                                       lines.end());
+    process.command.environment.append_range(lines);
   }
   return state;
 }
@@ -279,9 +278,8 @@ void LocalRun::on_command_exit(const ProcessState& state, const ProcessEvent& ev
 
 void LocalRun::on_gtest_exit(const ProcessState& state, const ProcessEvent& event) {
   const bool all_reported = state.reports.size() == state.records.size();
-  const bool any_failed =
-      std::any_of(state.reports.begin(), state.reports.end(),
-                  [](const auto& each) { return is_failure(each.second.outcome); });
+  const bool any_failed = std::ranges::any_of(
+      state.reports, [](const auto& each) { return is_failure(each.second.outcome); });
   // True if all tests passed but the process failed, for example in a leak check at exit. If the
   // process had several tests, each of them runs again alone to find the culprit.
   const bool exit_contradicts_results =

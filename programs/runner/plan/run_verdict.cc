@@ -15,8 +15,8 @@ RunVerdict compute_run_verdict(const RunProgressView& run) {
   if (ledger.failures() > ledger.count(Outcome::kLost)) {
     return RunVerdict::kFailed;
   }
-  const bool all_done = std::all_of(ledger.records().begin(), ledger.records().end(),
-                                    [](const TestResultRecord& record) { return record.is_done; });
+  const bool all_done = std::ranges::all_of(
+      ledger.records(), [](const TestResultRecord& record) { return record.is_done; });
   if (ledger.failures() > 0 || !all_done || !run.is_complete()) {
     return RunVerdict::kIncomplete;
   }

@@ -311,9 +311,8 @@ std::string ScreenFormatter::progress_line(Instant now) const {
 }
 
 std::string format_counts(const TestLedger& ledger) {
-  const size_t flaky = static_cast<size_t>(
-      std::count_if(ledger.records().begin(), ledger.records().end(),
-                    [](const TestResultRecord& record) { return record.is_flaky(); }));
+  const size_t flaky = static_cast<size_t>(std::ranges::count_if(
+      ledger.records(), [](const TestResultRecord& record) { return record.is_flaky(); }));
   const size_t expected_failures = ledger.count(Outcome::kExpectedFailure);
   const size_t unexpected_passes = ledger.count(Outcome::kUnexpectedPass);
   const std::pair<size_t, std::string> parts[] = {

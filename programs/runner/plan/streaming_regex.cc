@@ -68,8 +68,7 @@ class RegexCompiler {
       ++position_;
       const Fragment right = parse_concatenation();
       fragment.start = add({StreamingRegex::Opcode::kSplit, fragment.start, right.start});
-      fragment.dangling_exits.insert(fragment.dangling_exits.end(), right.dangling_exits.begin(),
-                                     right.dangling_exits.end());
+      fragment.dangling_exits.append_range(right.dangling_exits);
     }
     --depth_;
     return fragment;

@@ -78,8 +78,7 @@ std::optional<TestId> TestScheduler::find_cycle() const {
       }
     }
   }
-  const auto stuck =
-      std::find_if(pending_counts.begin(), pending_counts.end(), [](uint32_t n) { return n > 0; });
+  const auto stuck = std::ranges::find_if(pending_counts, [](uint32_t n) { return n > 0; });
   if (stuck == pending_counts.end()) {
     return std::nullopt;
   }
@@ -101,8 +100,8 @@ bool TestScheduler::may_start(const Entry& entry) const {
       (entry.is_serial && running_ > 0)) {
     return false;
   }
-  return std::none_of(entry.locks.begin(), entry.locks.end(),
-                      [this](const std::string& name) { return held_locks_.contains(name); });
+  return std::ranges::none_of(
+      entry.locks, [this](const std::string& name) { return held_locks_.contains(name); });
 }
 
 std::optional<TestProcessSpec> TestScheduler::next_process() {
@@ -191,7 +190,7 @@ void TestScheduler::add_family_tests(TestProcessSpec& process) {
     }
     add(id - 1);
   }
-  std::sort(process.tests.begin(), process.tests.end());
+  std::ranges::sort(process.tests);
 }
 
 void TestScheduler::release_slots(TestId id) {
@@ -341,8 +340,7 @@ std::vector<bool> shard_membership(const std::vector<TestSpec>& tests, uint32_t 
   for (TestId id = 0; id < tests.size(); ++id) {
     const TestId first = representatives[id];
     if (first == id) {
-      shard_of_group[id] =
-          static_cast<size_t>(std::min_element(loads.begin(), loads.end()) - loads.begin());
+      shard_of_group[id] = static_cast<size_t>(std::ranges::min_element(loads) - loads.begin());
       loads[shard_of_group[id]] += sizes[id];
     }
     is_in_shard[id] = shard_of_group[first] == index;

@@ -166,9 +166,8 @@ void RemoteRunTracker::end_rerun(const TaskUpdate& update) {
   if (!update.report || !is_failure(update.report->outcome)) {
     return;
   }
-  const auto failed =
-      std::find_if(update.records.begin(), update.records.end(),
-                   [](const TestResultRecord& record) { return record.has_failed(); });
+  const auto failed = std::ranges::find_if(
+      update.records, [](const TestResultRecord& record) { return record.has_failed(); });
   AttemptReport report = *update.report;
   if (failed != update.records.end()) {
     report.output = failed->report().output;
@@ -233,8 +232,8 @@ void RemoteRunTracker::record_results(const Task& task, const TaskUpdate& update
   // The cluster limits the size of a task's result, so the worker may have dropped the failed tests
   // from its list. In that case, record a failure for the task itself, so that the run cannot pass.
   if (update.report && is_failure(update.report->outcome) &&
-      std::none_of(tests.begin(), tests.end(),
-                   [this](RecordId test) { return ledger_.records()[test].has_failed(); })) {
+      std::ranges::none_of(
+          tests, [this](RecordId test) { return ledger_.records()[test].has_failed(); })) {
     add_result(update.name + " (task)", *update.report);
   }
   for (const RecordId test : task.tests) {
@@ -265,9 +264,9 @@ std::vector<std::pair<std::string, size_t>> RemoteRunTracker::update_workers(
   }
   std::vector<std::pair<std::string, size_t>> lost;
   for (WorkerState& known_worker : workers_) {
-    const bool is_listed = std::any_of(
-        workers.begin(), workers.end(),
-        [&known_worker](const WorkerState& each) { return each.name == known_worker.name; });
+    const bool is_listed = std::ranges::any_of(workers, [&known_worker](const WorkerState& each) {
+      return each.name == known_worker.name;
+    });
     // A worker that has disappeared is shown as lost if it was running some of our tests. Otherwise
     // it is simply dropped from the list.
     if (is_listed || (!known_worker.is_lost && !task_count_by_worker.contains(known_worker.name))) {

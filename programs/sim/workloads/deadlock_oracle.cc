@@ -40,10 +40,10 @@ void DeadlockOracle::add_hypothetical_wait(const lock::Acquire& request, bool is
     const LockKey key(owner_key.second, item.name);
     Lock& lock = locks_[key];
     lock.limit = item.limit;
-    const auto at =
-        !is_upgrade ? lock.queue.end()
-                    : std::find_if(lock.queue.begin(), lock.queue.end(),
-                                   [](const LockRequest& queued) { return !queued.is_upgrade; });
+    const auto at = !is_upgrade ? lock.queue.end()
+                                : std::ranges::find_if(lock.queue, [](const LockRequest& queued) {
+                                    return !queued.is_upgrade;
+                                  });
     lock.queue.insert(at, {owner_key.first, item.mode, item.permits, is_upgrade});
     waits_[owner_key].push_back(key);
   }
@@ -122,12 +122,10 @@ bool DeadlockOracle::conflicts(const LockRequest& a, const LockRequest& b) {
 // while it waits.
 std::set<std::string> DeadlockOracle::blockers_of(const Lock& lock, const std::string& owner) {
   std::set<std::string> names;
-  const auto own_request =
-      std::find_if(lock.queue.begin(), lock.queue.end(),
-                   [&owner](const LockRequest& queued) { return queued.owner == owner; });
-  const bool is_holder =
-      std::any_of(lock.holders.begin(), lock.holders.end(),
-                  [&owner](const LockRequest& holder) { return holder.owner == owner; });
+  const auto own_request = std::ranges::find_if(
+      lock.queue, [&owner](const LockRequest& queued) { return queued.owner == owner; });
+  const bool is_holder = std::ranges::any_of(
+      lock.holders, [&owner](const LockRequest& holder) { return holder.owner == owner; });
   if (is_holder && lock.limit == 0 && !own_request->is_upgrade) {
     return names;  // a re-entrant acquire never waits
   }
@@ -176,8 +174,8 @@ bool DeadlockOracle::release_non_waiting() {
 void DeadlockOracle::grant(const OwnerKey& owner_key) {
   for (const LockKey& key : waits_.at(owner_key)) {
     Lock& lock = locks_.at(key);
-    const auto own_request = std::find_if(
-        lock.queue.begin(), lock.queue.end(),
+    const auto own_request = std::ranges::find_if(
+        lock.queue,
         [&owner_key](const LockRequest& queued) { return queued.owner == owner_key.first; });
     lock.holders.push_back(*own_request);
     lock.queue.erase(own_request);

@@ -279,7 +279,7 @@ void IndexWorkload::end_comparison(const IndexScanComparison& comparison) {
   for (const Document& document : comparison.scanned_documents) {
     expected.push_back(encode_field(document.second, comparison.index) + document.first);
   }
-  std::sort(expected.begin(), expected.end());
+  std::ranges::sort(expected);
   if (comparison.lookup_keys != expected) {
     report_violation(str_format(
         "at revision {} the index {} has {} documents, which differ from the {} found by a scan",

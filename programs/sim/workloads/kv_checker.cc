@@ -63,8 +63,7 @@ uint64_t KvChecker::newest_revision(GroupId group) const {
 }
 
 bool KvChecker::has_gap() const {
-  return std::any_of(histories_.begin(), histories_.end(),
-                     [](const auto& it) { return it.second.has_gap; });
+  return std::ranges::any_of(histories_, [](const auto& it) { return it.second.has_gap; });
 }
 
 std::string KvChecker::check() const {

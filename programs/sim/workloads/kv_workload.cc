@@ -396,9 +396,9 @@ void KvWorkload::get(Client& client, kv::Api& api) {
 // checks must then not rely on the clock.
 Stamp KvWorkload::wall_time_of(NodeId node) {
   const std::vector<FaultRule>& faults = cluster_.plan().faults;
-  const bool clocks_are_correct = std::none_of(
-      faults.begin(), faults.end(),
-      [](const FaultRule& rule) { return rule.kind == "wrong_clock" || rule.kind == "jump"; });
+  const bool clocks_are_correct = std::ranges::none_of(faults, [](const FaultRule& rule) {
+    return rule.kind == "wrong_clock" || rule.kind == "jump";
+  });
   if (!clocks_are_correct) {
     return Stamp();
   }

@@ -365,9 +365,8 @@ void LockWorkload::use_locks(Client& client) {
 }
 
 void LockWorkload::choose_next_action(Client& client) {
-  const auto shared =
-      std::find_if(client.held.begin(), client.held.end(),
-                   [](const HeldLock& held) { return held.mode == lock::Mode::kShared; });
+  const auto shared = std::ranges::find_if(
+      client.held, [](const HeldLock& held) { return held.mode == lock::Mode::kShared; });
   if (shared != client.held.end() && prng_.bernoulli(1, 4)) {
     client.is_upgrade = true;
     client.lock_names = {shared->key.second};
@@ -397,12 +396,11 @@ void LockWorkload::choose_request(Client& client) {
     } else {
       name = "lock-" + std::to_string(prng_.below(plan.locks));
     }
-    const bool already_held =
-        client.released_keys.contains(LockKey(domain, name)) ||
-        std::any_of(client.held.begin(), client.held.end(),
-                    [&](const HeldLock& held) { return held.key == LockKey(domain, name); });
-    if (!already_held && std::find(client.lock_names.begin(), client.lock_names.end(), name) ==
-                             client.lock_names.end()) {
+    const bool already_held = client.released_keys.contains(LockKey(domain, name)) ||
+                              std::ranges::any_of(client.held, [&](const HeldLock& held) {
+                                return held.key == LockKey(domain, name);
+                              });
+    if (!already_held && !std::ranges::contains(client.lock_names, name)) {
       client.lock_names.push_back(name);
     }
   }
@@ -521,9 +519,9 @@ bool LockWorkload::record_and_check_grant(const Client& client, Token token) {
   const GroupId group = group_of(client.request.owner.domain.value());
   const TokenUniquenessChecker::GrantKind kind =
       token_checker_.record_grant(group, client.request, token, world_.now());
-  const bool may_wait =
-      std::any_of(client.request.items.begin(), client.request.items.end(),
-                  [](const lock::Acquire::Item& it) { return it.mode == lock::Mode::kPermits; });
+  const bool may_wait = std::ranges::any_of(
+      client.request.items,
+      [](const lock::Acquire::Item& it) { return it.mode == lock::Mode::kPermits; });
   const bool is_reentrant = kind == TokenUniquenessChecker::GrantKind::kReentered &&
                             (may_wait || client.queued_at == Instant::never());
   if (kind != TokenUniquenessChecker::GrantKind::kNew && !is_reentrant) {
@@ -550,15 +548,12 @@ void LockWorkload::check_fairness(const Client& client, Token token) {
                                     !other.is_between_sessions &&
                                     other.request.owner.domain == client.request.owner.domain;
     const bool is_conflict =
-        was_queued_earlier &&
-        std::any_of(client.request.items.begin(), client.request.items.end(),
-                    [&](const auto& own_lock) {
-                      return !token_checker_.was_reentrant(client.request, own_lock, token) &&
-                             std::any_of(other.request.items.begin(), other.request.items.end(),
-                                         [&own_lock](const auto& other_lock) {
-                                           return conflicts(own_lock, other_lock);
-                                         });
-                    });
+        was_queued_earlier && std::ranges::any_of(client.request.items, [&](const auto& own_lock) {
+          return !token_checker_.was_reentrant(client.request, own_lock, token) &&
+                 std::ranges::any_of(other.request.items, [&own_lock](const auto& other_lock) {
+                   return conflicts(own_lock, other_lock);
+                 });
+        });
     if (is_conflict) {
       other.overtakers.emplace_back(client.number, token);
     }
@@ -608,8 +603,7 @@ void LockWorkload::simulate_client_stall(Client& client) {
 
 bool LockWorkload::has_fault(std::string_view kind) const {
   const std::vector<FaultRule>& faults = cluster_.plan().faults;
-  return std::any_of(faults.begin(), faults.end(),
-                     [&](const FaultRule& rule) { return rule.kind == kind; });
+  return std::ranges::any_of(faults, [&](const FaultRule& rule) { return rule.kind == kind; });
 }
 
 bool LockWorkload::idle() { return clients_.empty() || describe_unfinished().empty(); }
@@ -781,9 +775,8 @@ void LockWorkload::check_domain(const DeadlockOracle& oracle) {
 void LockWorkload::check_cycles(const std::set<std::string>& owners) {
   std::map<std::pair<std::string, uint64_t>, Instant> stuck_since;
   for (const std::string& owner : owners) {
-    const auto client =
-        std::find_if(clients_.begin(), clients_.end(),
-                     [&](const Client& candidate) { return candidate.owner == owner; });
+    const auto client = std::ranges::find_if(
+        clients_, [&](const Client& candidate) { return candidate.owner == owner; });
     const std::pair key(owner, client == clients_.end() ? 0 : client->step);
     const auto found = stuck_since_.find(key);
     stuck_since[key] = found == stuck_since_.end() ? world_.now() : found->second;

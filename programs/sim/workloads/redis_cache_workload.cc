@@ -23,7 +23,7 @@ constexpr char kSlowScript[] = R"(
 // Runs the command at the end of a script that pauses.
 RedisConnection::Args in_slow_script(const RedisConnection::Args& command) {
   RedisConnection::Args script = {"EVAL", kSlowScript, "1", command[1]};
-  script.insert(script.end(), command.begin(), command.end());
+  script.append_range(command);
   return script;
 }
 

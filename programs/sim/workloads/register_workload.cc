@@ -373,7 +373,7 @@ RegisterWorkload::Args RegisterWorkload::command_of(const Request& request) cons
     args = {"ONCE", std::to_string(request.id)};
   }
   const auto with_prefix = [&args](const Args& suffix) {
-    args.insert(args.end(), suffix.begin(), suffix.end());
+    args.append_range(suffix);
     return std::move(args);
   };
   switch (op.kind) {

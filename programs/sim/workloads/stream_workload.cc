@@ -268,8 +268,8 @@ void StreamWorkload::on_heartbeat(Worker& worker, const HeartbeatTimes& times,
   worker.missing_since = std::move(missing);
   std::erase_if(worker.attempts, [&](const auto& entry) {
     return entry.second.started_at < times.sent_at &&
-           std::none_of(
-               heartbeat_result->jobs.begin(), heartbeat_result->jobs.end(),
+           std::ranges::none_of(
+               heartbeat_result->jobs,
                [&entry](const auto& job) { return job.token == entry.first; });
   });
 }

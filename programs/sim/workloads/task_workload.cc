@@ -243,7 +243,7 @@ void TaskWorkload::check_audit_entry(TrackedRun& run, const task::AuditEntry& en
   if (entry.superseded != 0) {
     world_.count("task_superseded");
   }
-  const auto lease = std::find_if(leases_.begin(), leases_.end(), [&](const auto& each) {
+  const auto lease = std::ranges::find_if(leases_, [&](const auto& each) {
     return each.first.second.task == entry.task && each.first.second.token == entry.token &&
            runs_.at(each.second.run).name == run.name;
   });

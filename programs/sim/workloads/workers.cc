@@ -154,8 +154,7 @@ void TaskWorkload::request_tasks(Worker& worker) {
                              .limit = 1 + prng_.below(3),
                              .push = prng_.bernoulli(1, 2)};
     command.held_attempts.assign(worker.running.begin(), worker.running.end());
-    command.held_attempts.insert(command.held_attempts.end(), worker.finished.begin(),
-                                 worker.finished.end());
+    command.held_attempts.append_range(worker.finished);
     call_id = frontend->api().call(command, options, on_response);
   }
   schedule_in_worker(
@@ -257,7 +256,7 @@ void TaskWorkload::send_heartbeat(Worker& worker) {
           std::copy_if(held.begin(), held.end(), std::back_inserter(live_attempts),
                        [&](const AttemptId& attempt) {
                          const auto& stop = heartbeat_result->attempts_to_stop;
-                         return std::find(stop.begin(), stop.end(), attempt) == stop.end();
+                         return !std::ranges::contains(stop, attempt);
                        });
           check_live_attempts(worker, live_attempts, origin.index);
         }

@@ -333,7 +333,7 @@ void Cluster::create_member_replicas() {
 
 void Cluster::create_replicas_for(GroupId group, const raft::Config& config) {
   std::vector<NodeId> members = config.voters;
-  members.insert(members.end(), config.learners.begin(), config.learners.end());
+  members.append_range(config.learners);
   for (const NodeId id : members) {
     if (is_running(id) && node(id)->group(group) == nullptr) {
       world_.schedule_after(incarnation(id), Duration(),

@@ -196,10 +196,10 @@ Status File::complete(const PendingWrite& submitted) {
   }
   // Find the write by its number. It is not necessarily first in the list: if the file was once
   // closed with writes in progress, those writes remain in the list until the next crash.
-  const auto own_change = std::find_if(inode_->in_flight.begin(), inode_->in_flight.end(),
-                                       [&submitted](const DiskImage::UnsyncedChange& pending) {
-                                         return pending.number == submitted.number;
-                                       });
+  const auto own_change = std::ranges::find_if(
+      inode_->in_flight, [&submitted](const DiskImage::UnsyncedChange& pending) {
+        return pending.number == submitted.number;
+      });
   ASSERT(own_change != inode_->in_flight.end());
   DiskImage::UnsyncedChange change = std::move(*own_change);
   inode_->in_flight.erase(own_change);
@@ -335,7 +335,7 @@ void DiskImage::keep_or_lose_unsynced() {
   std::vector<InodeRef> inodes;
   for (const Tree* tree : {&durable_, &visible_}) {
     for (const auto& [path, inode] : *tree) {
-      if (inode != nullptr && std::find(inodes.begin(), inodes.end(), inode) == inodes.end()) {
+      if (inode != nullptr && !std::ranges::contains(inodes, inode)) {
         inodes.push_back(inode);
       }
     }
@@ -409,7 +409,7 @@ void DiskImage::keep_tear_or_lose(Inode& inode, const UnsyncedChange& change) {
 void DiskImage::keep_or_lose_directory_ops() {
   std::vector<std::string> lost;
   const auto is_lost = [&lost](const std::string& path) {
-    return std::any_of(lost.begin(), lost.end(), [&path](const std::string& name) {
+    return std::ranges::any_of(lost, [&path](const std::string& name) {
       return path == name || path.starts_with(name + "/");
     });
   };
@@ -490,10 +490,9 @@ bool DiskImage::may_damage(const Inode& inode, ByteRange span) const {
     return false;
   }
   return span.end - span.first == 1 ||
-         std::none_of(inode.recently_synced.begin(), inode.recently_synced.end(),
-                      [&](const ByteRange& recent_range) {
-                        return recent_range.first < span.end && span.first < recent_range.end;
-                      });
+         std::ranges::none_of(inode.recently_synced, [&](const ByteRange& recent_range) {
+           return recent_range.first < span.end && span.first < recent_range.end;
+         });
 }
 
 void DiskImage::wipe() {

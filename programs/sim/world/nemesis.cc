@@ -66,7 +66,7 @@ std::vector<std::string_view> Nemesis::kinds() {
 
 bool is_fault(std::string_view kind) {
   const std::vector<std::string_view> kinds = Nemesis::kinds();
-  return std::find(kinds.begin(), kinds.end(), kind) != kinds.end();
+  return std::ranges::contains(kinds, kind);
 }
 
 Nemesis::Nemesis(Cluster& cluster)
@@ -80,7 +80,7 @@ Nemesis::Nemesis(Cluster& cluster)
   const uint64_t minority = (cluster.plan().replication - 1) / 2;
   while (bit_rot_nodes_.size() < minority) {
     const NodeId id = cluster_.ids()[prng_.below(cluster.plan().nodes)];
-    if (std::find(bit_rot_nodes_.begin(), bit_rot_nodes_.end(), id) == bit_rot_nodes_.end()) {
+    if (!std::ranges::contains(bit_rot_nodes_, id)) {
       bit_rot_nodes_.push_back(id);
     }
   }
@@ -602,7 +602,7 @@ void Nemesis::clock_jump(const FaultRule&) {
 // clocks of the other machines are unaffected.
 void Nemesis::wrong_clock(const FaultRule& rule) {
   const std::vector<NodeId>& ids = cluster_.ids();
-  if (std::all_of(ids.begin(), ids.end(), [this](NodeId id) { return cluster_.is_running(id); })) {
+  if (std::ranges::all_of(ids, [this](NodeId id) { return cluster_.is_running(id); })) {
     restart_with_wrong_clock(random_node(), rule);
   }
 }
@@ -769,7 +769,7 @@ raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string&
   std::vector<NodeId> members = leader.config().voters;
   const std::vector<raft::PeerView> peers = leader.peers();
   const auto caught_up = [&](NodeId id) {
-    return std::any_of(peers.begin(), peers.end(), [&](const raft::PeerView& peer) {
+    return std::ranges::any_of(peers, [&](const raft::PeerView& peer) {
       return peer.node == id && peer.match >= leader.commit() && !peer.vote_unreliable;
     });
   };
@@ -813,9 +813,9 @@ raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string&
 // The machines chosen for bit rot may lose all their data. If they made up half of a group's
 // voters, the group might never elect a leader again, so such memberships are avoided.
 bool Nemesis::survives_bit_rot(const std::vector<NodeId>& voters) const {
-  const bool has_bit_rot = std::any_of(
-      rules_.begin(), rules_.end(), [](const FaultRule& rule) { return rule.kind == "bit_rot"; });
-  const auto lost = std::count_if(voters.begin(), voters.end(), [this](NodeId id) {
+  const bool has_bit_rot =
+      std::ranges::any_of(rules_, [](const FaultRule& rule) { return rule.kind == "bit_rot"; });
+  const auto lost = std::ranges::count_if(voters, [this](NodeId id) {
     return std::count(bit_rot_nodes_.begin(), bit_rot_nodes_.end(), id) != 0;
   });
   return !has_bit_rot || static_cast<size_t>(lost) * 2 < voters.size();

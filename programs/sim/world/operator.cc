@@ -209,7 +209,7 @@ void ClusterOperator::on_response(const MembershipTask& task, const Status& stat
 // may be applied after the first resume command.
 void ClusterOperator::resume_drained(const meta::ClusterMap& map) {
   for (const meta::Node& node : map.nodes) {
-    const bool is_drained = std::find(drained_.begin(), drained_.end(), node.id) != drained_.end();
+    const bool is_drained = std::ranges::contains(drained_, node.id);
     if (node.state == meta::NodeState::kDraining && !node.remove_after_drain && !node.evicted &&
         !is_drained) {
       std::erase_if(tasks_, [&](const MembershipTask& pending) {

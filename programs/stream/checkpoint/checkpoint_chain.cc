@@ -78,9 +78,8 @@ std::vector<CheckpointName> CheckpointChain::files() const {
 }
 
 void CheckpointChain::record_compaction(const CheckpointName& compacted, size_t bytes) {
-  const auto last = std::find_if(files_.begin(), files_.end(), [&compacted](const File& file) {
-    return file.name.number == compacted.number;
-  });
+  const auto last = std::ranges::find_if(
+      files_, [&compacted](const File& file) { return file.name.number == compacted.number; });
   if (last == files_.end()) {
     return;
   }

@@ -97,8 +97,7 @@ std::vector<std::string> obsolete_files(const std::vector<std::string>& files,
     }
     // A draft is a file that was not completely written. Drafts of earlier attempts of the job will
     // never be finished and can be deleted, but the current attempt may still be writing its draft.
-    if (is_temp ? name->attempt < attempt
-                : std::none_of(live_checkpoints.begin(), live_checkpoints.end(), needs_file)) {
+    if (is_temp ? name->attempt < attempt : std::ranges::none_of(live_checkpoints, needs_file)) {
       obsolete.push_back(text);
     }
   }

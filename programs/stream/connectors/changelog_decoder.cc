@@ -67,7 +67,7 @@ ChangelogDecoder::ChangelogDecoder(const kernel::ConnectorTable& table,
       time_format_(timestamp_format(table)) {
   for (const kernel::ColumnSpec& column : without_computed(table).columns) {
     columns_.push_back(column.name);
-    if (std::find(table.key.begin(), table.key.end(), column.name) != table.key.end()) {
+    if (std::ranges::contains(table.key, column.name)) {
       if (key_columns_.empty()) {
         is_text_key_ = column.type == "VARCHAR";
       }

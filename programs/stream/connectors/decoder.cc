@@ -121,9 +121,8 @@ std::string json_query(const ConnectorTable& table, const std::vector<bool>& use
 std::string fast_json_query(const ConnectorTable& table, const std::vector<ColumnSpec>& columns) {
   std::vector<std::string> values;
   for (const ColumnSpec& column : table.columns) {
-    const bool is_used = std::any_of(
-        columns.begin(), columns.end(),
-        [&column](const ColumnSpec& candidate) { return candidate.name == column.name; });
+    const bool is_used = std::ranges::any_of(
+        columns, [&column](const ColumnSpec& candidate) { return candidate.name == column.name; });
     values.push_back(is_used ? stream::sql_identifier(column.name) : "");
   }
   return conversion_query(table, values, "edge");

@@ -331,9 +331,8 @@ bool JsonFieldCompleter::read_object(const JsonShape& shape) {
     cursor_ = begin;
   }
   const bool is_read = !needs_second_pass || for_each_field([&](Name name) {
-    const auto field = std::find_if(fields.begin(), fields.end(), [name](const Field& candidate) {
-      return candidate.name == name.data();
-    });
+    const auto field = std::ranges::find_if(
+        fields, [name](const Field& candidate) { return candidate.name == name.data(); });
     if (field == fields.end()) {
       return skip_value();
     }

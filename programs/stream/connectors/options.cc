@@ -95,7 +95,7 @@ std::string join_words(const std::vector<std::string_view>& words) {
 }
 
 bool is_allowed(const std::vector<std::string_view>& words, std::string_view word) {
-  return words.empty() || std::find(words.begin(), words.end(), word) != words.end();
+  return words.empty() || std::ranges::contains(words, word);
 }
 
 // Checks for table options that would be ignored or would not work as the user intends. Returns an
@@ -318,9 +318,8 @@ Status check_options(const kernel::ConnectorTable& table) {
                 join_words(known_options().front().values));
   }
   for (const auto& [name, value] : table.options) {
-    const auto spec =
-        std::find_if(known_options().begin(), known_options().end(),
-                     [&](const OptionSpec& candidate) { return candidate.name == name; });
+    const auto spec = std::ranges::find_if(
+        known_options(), [&](const OptionSpec& candidate) { return candidate.name == name; });
     if (spec == known_options().end()) {
       std::vector<std::string_view> names;
       for (const OptionSpec& candidate : known_options()) {

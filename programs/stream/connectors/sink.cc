@@ -251,7 +251,7 @@ class LineSink final : public Sink {
         if (format_ == LineFormat::kFramed) {
           return Writer(text_).bytes(line);
         }
-        has_line_break |= format_ == LineFormat::kVerbatim && line.find('\n') != line.npos;
+        has_line_break |= format_ == LineFormat::kVerbatim && line.contains('\n');
         text_ += line;
         text_ += '\n';
       });

@@ -49,7 +49,7 @@ std::vector<bool> required_columns(const kernel::Engine& engine,
   for (const kernel::ColumnSpec& column : without_computed(table).columns) {
     is_required.push_back(needs_all_columns || names.contains(column.name));
   }
-  if (std::find(is_required.begin(), is_required.end(), true) == is_required.end()) {
+  if (!std::ranges::contains(is_required, true)) {
     is_required[0] = true;  // count(*) uses no column, but the parser needs at least one
   }
   return is_required;

@@ -610,7 +610,7 @@ Status FlinkAttempt::read_failures() {
       (job_status_.state != "FAILED" && checkpoint_.begun_at_ms > error->at_ms);
   error_ = has_recovered ? "" : error->root_cause;
   // A standalone Flink lets jobs wait for slots only in its first minutes. Later, they fail.
-  if (error_.find("NoResourceAvailableException") != error_.npos) {
+  if (error_.contains("NoResourceAvailableException")) {
     error_ = too_few_slots_error(run_.key.parallelism);
   }
   if (!has_lost_input_) {

@@ -31,7 +31,7 @@ std::string megabytes(uint64_t bytes) { return str_format("{} MB", bytes / 1'000
 // signalled to a copy of the query's operators, so that the query itself can continue.
 Status preview(const ActiveQuery& query) {
   const auto& nodes = query.plan->nodes;
-  if (std::none_of(nodes.begin(), nodes.end(), waits_for_end) || query.plan->is_updating()) {
+  if (std::ranges::none_of(nodes, waits_for_end) || query.plan->is_updating()) {
     return Status::success();
   }
   const auto state = query.graph->save(SnapshotScope::kAll);
@@ -78,10 +78,9 @@ Status Dataflow::start(const Options& options) {
 
 // All queries into a table share one sink, because two sinks would overwrite each other.
 Result<std::shared_ptr<Sink>> Dataflow::get_or_make_sink(const kernel::Statement& query) {
-  const auto existing =
-      std::find_if(queries_.begin(), queries_.end(), [&query](const ActiveQuery& active_query) {
-        return !query.target.empty() && active_query.statement->target == query.target;
-      });
+  const auto existing = std::ranges::find_if(queries_, [&query](const ActiveQuery& active_query) {
+    return !query.target.empty() && active_query.statement->target == query.target;
+  });
   if (existing != queries_.end()) {
     return existing->sink;
   }
@@ -314,8 +313,7 @@ Status Dataflow::explain_out_of_memory(const Status& status) const {
   size_t largest_bytes = 0;
   for (const ActiveQuery& active_query : queries_) {
     const std::vector<size_t> bytes = active_query.graph->bytes();
-    if (const auto largest = std::max_element(bytes.begin(), bytes.end());
-        *largest > largest_bytes) {
+    if (const auto largest = std::ranges::max_element(bytes); *largest > largest_bytes) {
       largest_bytes = *largest;
       query = &active_query;
       node = &active_query.plan->nodes[static_cast<size_t>(largest - bytes.begin())];
@@ -389,12 +387,12 @@ const ActiveQuery* Dataflow::running_view(const std::string& name) const {
 }
 
 bool Dataflow::has_ended() const {
-  return std::all_of(dispatchers_.begin(), dispatchers_.end(),
-                     [](const auto& dispatcher) { return dispatcher.second.has_ended(); });
+  return std::ranges::all_of(dispatchers_,
+                             [](const auto& dispatcher) { return dispatcher.second.has_ended(); });
 }
 
 bool Dataflow::has_reached_limits() const {
-  return std::all_of(queries_.begin(), queries_.end(), [](const ActiveQuery& query) {
+  return std::ranges::all_of(queries_, [](const ActiveQuery& query) {
     return query.graph->is_done() || !query.graph->has_source() || query.plan->is_view;
   });
 }

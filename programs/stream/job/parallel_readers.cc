@@ -156,8 +156,7 @@ Status ParallelReaders::merge(const std::vector<ReaderOutput>& outputs) {
       total.rows += table.rows;
       total.skipped += table.skipped;
       total.lag += table.lag;
-      total.partitions.insert(total.partitions.end(), table.partitions.begin(),
-                              table.partitions.end());
+      total.partitions.append_range(table.partitions);
     }
     for (size_t i = 0; i < dataflow_.queries().size(); ++i) {
       const ActiveQuery& query = dataflow_.queries()[i];

@@ -311,7 +311,7 @@ bool SourceDispatcher::is_late(Time time) const {
   if (late_row_use_.is_dropped && time < watermark_) {
     return true;
   }
-  return std::any_of(windows_.begin(), windows_.end(), [&](const kernel::WindowSpec& window) {
+  return std::ranges::any_of(windows_, [&](const kernel::WindowSpec& window) {
     const Time rest = ((time % window.slide) + window.slide) % window.slide;
     return time - rest + window.size <= watermark_;
   });

@@ -130,8 +130,7 @@ void record_inputs(const duckdb::ParsedExpression& expression, const duckdb::Col
           throw duckdb::BinderException(
               "_arrival must be a column of its own, as in: arrived TIMESTAMP AS (_arrival). "
               "Queries can compute with that column");
-        } else if (std::none_of(table.metadata_columns.begin(), table.metadata_columns.end(),
-                                is_named)) {
+        } else if (std::ranges::none_of(table.metadata_columns, is_named)) {
           const auto found = std::ranges::find_if(message_columns(), is_named);
           if (found != message_columns().end()) {
             table.metadata_columns.push_back(with_type_for_format(table, *found));
@@ -180,8 +179,9 @@ duckdb::LogicalType extract_computed(duckdb::ClientContext& context,
                                      const duckdb::ColumnDefinition& column,
                                      ConnectorTable& table) {
   const std::string name = column.Name().GetIdentifierName();
-  if (std::any_of(message_columns().begin(), message_columns().end(),
-                  [&column](const ColumnSpec& spec) { return column.Name() == spec.name; })) {
+  if (std::ranges::any_of(message_columns(), [&column](const ColumnSpec& spec) {
+        return column.Name() == spec.name;
+      })) {
     throw duckdb::BinderException("this name is reserved for message metadata");
   }
   const duckdb::ParsedExpression& expression = column.GeneratedExpression();
@@ -232,9 +232,9 @@ std::string event_time_of(duckdb::ClientContext& context, const ConnectorTable& 
           }
         });
   }
-  const auto found = std::find_if(
-      table.columns.begin(), table.columns.end(),
-      [&](const ColumnSpec& column) { return duckdb::Identifier(column.name) == name; });
+  const auto found = std::ranges::find_if(table.columns, [&](const ColumnSpec& column) {
+    return duckdb::Identifier(column.name) == name;
+  });
   if (found == table.columns.end()) {
     throw duckdb::BinderException(
         "the option watermark of table %s must name one of its columns, for example "

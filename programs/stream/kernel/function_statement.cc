@@ -124,7 +124,7 @@ class FunctionParser {
       read_clause();
     }
     const std::string& name = statement_.function.name;
-    expect(std::all_of(name.begin(), name.end(), is_identifier_char) && has_language_ &&
+    expect(std::ranges::all_of(name, is_identifier_char) && has_language_ &&
            !statement_.return_type.empty() && statement_.function.line > 0);
     return std::move(statement_);
   }

@@ -72,7 +72,7 @@ duckdb::vector<duckdb::LogicalType> distinct_key_types(const GroupBySpec& aggreg
 
 AggregateHashTable::Types result_types(const GroupBySpec& aggregation) {
   auto types = aggregation.keys;
-  types.insert(types.end(), aggregation.result_types.begin(), aggregation.result_types.end());
+  types.append_range(aggregation.result_types);
   return types;
 }
 

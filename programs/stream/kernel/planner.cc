@@ -71,11 +71,11 @@ bool is_null_time_filter(const LogicalOperator& op,
                          const std::vector<LogicalOperator*>& ancestors) {
   using enum LogicalOperatorType;
   return op.type == LOGICAL_FILTER &&
-         std::any_of(op.expressions.begin(), op.expressions.end(),
-                     [](const auto& expression) {
-                       return null_time_filter_column(*expression) != nullptr;
-                     }) &&
-         std::none_of(ancestors.begin(), ancestors.end(), [](const LogicalOperator* ancestor) {
+         std::ranges::any_of(op.expressions,
+                             [](const auto& expression) {
+                               return null_time_filter_column(*expression) != nullptr;
+                             }) &&
+         std::ranges::none_of(ancestors, [](const LogicalOperator* ancestor) {
            return ancestor->type == LOGICAL_DELIM_JOIN || ancestor->type == LOGICAL_RECURSIVE_CTE ||
                   ancestor->type == LOGICAL_MATERIALIZED_CTE;
          });
@@ -289,7 +289,7 @@ std::optional<Planner::NodeOutput> Planner::choose_node(LogicalOperator& op) {
   // list() must see the row order that an ORDER BY in that input produces.
   const bool is_aggregate = op.type == LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
   if (!needs_operator && !is_unbounded(op) &&
-      std::any_of(unplanned_inputs.begin(), unplanned_inputs.end(), [&](LogicalOperator* child) {
+      std::ranges::any_of(unplanned_inputs, [&](LogicalOperator* child) {
         return is_aggregate || !plan_per_window(*child);
       })) {
     return std::nullopt;
@@ -326,9 +326,8 @@ std::optional<Planner::NodeOutput> Planner::try_plan_append_only(LogicalOperator
   // impossible with a volatile expression such as now(), so such a clause needs an operator that
   // stores its results.
   if (const auto outputs = outputs_below(op);
-      is_volatile(op) && std::any_of(outputs.begin(), outputs.end(), [](const NodeOutput* below) {
-        return below->is_updating();
-      })) {
+      is_volatile(op) &&
+      std::ranges::any_of(outputs, [](const NodeOutput* below) { return below->is_updating(); })) {
     return std::nullopt;
   }
   switch (op.type) {
@@ -365,8 +364,7 @@ std::optional<Planner::NodeOutput> Planner::try_plan_append_only(LogicalOperator
 
 std::optional<Planner::NodeOutput> Planner::try_plan_blocking(LogicalOperator& op) {
   const std::vector<NodeOutput*> outputs = outputs_below(op);
-  if (std::any_of(outputs.begin(), outputs.end(),
-                  [](const NodeOutput* below) { return below->is_updating(); })) {
+  if (std::ranges::any_of(outputs, [](const NodeOutput* below) { return below->is_updating(); })) {
     return std::nullopt;
   }
   switch (op.type) {
@@ -498,8 +496,8 @@ Planner::NodeOutput Planner::drop_null_times(NodeOutput input, const duckdb::Col
 
 Planner::NodeOutput Planner::plan_projection(duckdb::LogicalProjection& op, NodeOutput& input) {
   expand_panes_if_needed(op.expressions, {}, input);
-  const auto call = std::find_if(op.expressions.begin(), op.expressions.end(),
-                                 [](const auto& item) { return session_of(*item).has_value(); });
+  const auto call = std::ranges::find_if(
+      op.expressions, [](const auto& item) { return session_of(*item).has_value(); });
   const auto session = call == op.expressions.end() ? std::nullopt : session_of(**call);
   const size_t session_start_column = session ? add_session(*session, input) : 0;
   NodeOutput output{0, op.GetColumnBindings(), op.types};
@@ -566,8 +564,8 @@ std::optional<Planner::NodeOutput> Planner::plan_union(duckdb::LogicalSetOperati
   if (!op.setop_all || inputs.size() != op.children.size()) {
     return std::nullopt;
   }
-  const bool is_updating = std::any_of(
-      inputs.begin(), inputs.end(), [](const NodeOutput& branch) { return branch.is_updating(); });
+  const bool is_updating =
+      std::ranges::any_of(inputs, [](const NodeOutput& branch) { return branch.is_updating(); });
   std::vector<size_t> nodes;
   for (const NodeOutput& input : inputs) {
     Expressions columns = columns_of(input);
@@ -656,11 +654,11 @@ void Planner::expand_panes_if_needed(const Expressions& computed,
     const auto time = time_columns_.find(column);
     return time && time->is_pane_bound();
   };
-  const bool forwards_pane =
-      std::any_of(forwarded.begin(), forwarded.end(), is_pane_bound) ||
-      std::any_of(computed.begin(), computed.end(),
-                  [&](const auto& expression) { return is_pane_bound(*expression); });
-  if (!forwards_pane || std::any_of(computed.begin(), computed.end(), [&](const auto& expression) {
+  const bool forwards_pane = std::ranges::any_of(forwarded, is_pane_bound) ||
+                             std::ranges::any_of(computed, [&](const auto& expression) {
+                               return is_pane_bound(*expression);
+                             });
+  if (!forwards_pane || std::ranges::any_of(computed, [&](const auto& expression) {
         return time_columns_.computes_with_pane(*expression);
       })) {
     expand_panes(input);
@@ -765,10 +763,9 @@ std::optional<Planner::NodeOutput> Planner::plan_aggregate(duckdb::LogicalAggreg
                                                            NodeOutput& input) {
   if (input.is_updating() || aggregate.grouping_sets.size() > 1 ||
       !aggregate.grouping_functions.empty() ||
-      !std::all_of(aggregate.expressions.begin(), aggregate.expressions.end(),
-                   [](const auto& call) {
-                     return is_mergeable(call->template Cast<duckdb::BoundAggregateExpression>());
-                   })) {
+      !std::ranges::all_of(aggregate.expressions, [](const auto& call) {
+        return is_mergeable(call->template Cast<duckdb::BoundAggregateExpression>());
+      })) {
     return std::nullopt;
   }
   choose_window(aggregate, input);
@@ -811,9 +808,9 @@ std::optional<Planner::NodeOutput> Planner::plan_aggregate(duckdb::LogicalAggreg
     node.codecs = codecs_of(*aggregation);
     node.ttls = {ttl_of(source_node)};
     if (node.is_global) {
-      disable_state_ttl(node,
-                        std::any_of(aggregation->functions.begin(), aggregation->functions.end(),
-                                    [](const auto& call) { return call->IsDistinct(); }));
+      disable_state_ttl(node, std::ranges::any_of(aggregation->functions, [](const auto& call) {
+                          return call->IsDistinct();
+                        }));
     }
     while (node.keys.size() < aggregation->keys.size()) {
       node.keys.push_back(node.keys.size());
@@ -857,8 +854,9 @@ void Planner::choose_window(const duckdb::LogicalAggregate& aggregate, NodeOutpu
     return;
   }
   if (!shortest->is_pane_bound() ||
-      std::any_of(aggregate.expressions.begin(), aggregate.expressions.end(),
-                  [this](const auto& call) { return time_columns_.computes_with_pane(*call); })) {
+      std::ranges::any_of(aggregate.expressions, [this](const auto& call) {
+        return time_columns_.computes_with_pane(*call);
+      })) {
     expand_panes(input);
   }
   time_columns_.keep_only_window(shortest->window_id, input.columns);
@@ -994,9 +992,8 @@ void Planner::record_max_filter(const duckdb::LogicalComparisonJoin& join,
   const auto maximum = origin_of(largest);
   // Dropping the rows below the maximum is safe only if the join reads both inputs directly from
   // streaming nodes. A clause in between, such as LIMIT, might depend on those rows.
-  const bool is_direct =
-      std::all_of(join.children.begin(), join.children.end(),
-                  [this](const auto& child) { return outputs_.contains(child.get()); });
+  const bool is_direct = std::ranges::all_of(
+      join.children, [this](const auto& child) { return outputs_.contains(child.get()); });
   if (is_direct && value_origin && maximum && is_maximum(*maximum, *value_origin) &&
       joins_on_window_bound(join, value_origin->node, maximum->node) &&
       count_consumers(value_origin->node) == 2) {
@@ -1040,7 +1037,7 @@ bool Planner::joins_on_window_bound(const duckdb::LogicalComparisonJoin& join, s
                ? column->column - window_start_column + 1
                : 0;
   };
-  return std::any_of(join.conditions.begin(), join.conditions.end(), [&](const auto& condition) {
+  return std::ranges::any_of(join.conditions, [&](const auto& condition) {
     if (!condition.IsComparison() ||
         condition.GetComparisonType() != duckdb::ExpressionType::COMPARE_EQUAL) {
       return false;
@@ -1091,8 +1088,7 @@ size_t Planner::count_consumers(size_t node) const {
   size_t uses = 0;
   for (const PlanNode& consumer : nodes_) {
     if (consumer.kind != PlanNode::Kind::kMap) {
-      uses += static_cast<size_t>(
-          std::count_if(consumer.inputs.begin(), consumer.inputs.end(), comes_from_node));
+      uses += static_cast<size_t>(std::ranges::count_if(consumer.inputs, comes_from_node));
     }
   }
   for (const NodeOutput* const scan : final_query_inputs_) {
@@ -1166,8 +1162,8 @@ bool reads_changelog(const duckdb::LogicalOperator& op,
                      const std::map<std::string, ConnectorTable>& streams) {
   const ConnectorTable* const table = stream_of(op, streams);
   return (table != nullptr && table->is_changelog) ||
-         std::any_of(op.children.begin(), op.children.end(),
-                     [&](const auto& child) { return reads_changelog(*child, streams); });
+         std::ranges::any_of(op.children,
+                             [&](const auto& child) { return reads_changelog(*child, streams); });
 }
 
 void refuse_row_ids(const duckdb::LogicalOperator& op,
@@ -1234,8 +1230,8 @@ bool Planner::is_unbounded(const duckdb::LogicalOperator& op) const {
   if (op.type == duckdb::LogicalOperatorType::LOGICAL_DELIM_GET) {
     return outputs_.contains(&op);
   }
-  return std::any_of(op.children.begin(), op.children.end(),
-                     [this](const auto& child) { return is_unbounded(*child); });
+  return std::ranges::any_of(op.children,
+                             [this](const auto& child) { return is_unbounded(*child); });
 }
 
 std::vector<Planner::NodeOutput*> Planner::outputs_below(const duckdb::LogicalOperator& op) {
@@ -1245,7 +1241,7 @@ std::vector<Planner::NodeOutput*> Planner::outputs_below(const duckdb::LogicalOp
   std::vector<NodeOutput*> outputs;
   for (const auto& child : op.children) {
     const std::vector<NodeOutput*> child_outputs = outputs_below(*child);
-    outputs.insert(outputs.end(), child_outputs.begin(), child_outputs.end());
+    outputs.append_range(child_outputs);
   }
   return outputs;
 }
@@ -1275,7 +1271,7 @@ std::optional<Planner::PerWindowPlan> Planner::plan_per_window_by(const TimeColu
   PerWindowPlan result{{}, time_columns_};
   for (const NodeOutput* const input : inputs) {
     const auto& columns = input->columns;
-    const auto found = std::find_if(columns.begin(), columns.end(), [&](const auto& binding) {
+    const auto found = std::ranges::find_if(columns, [&](const auto& binding) {
       const auto time = result.time_columns.find(binding);
       return time && time->is_window_bound() && time->size == window.size &&
              (input != inputs[0] || time->window_id == window.window_id);

@@ -252,9 +252,8 @@ PlanNode Planner::make_join_node(QueryDraft draft, Expressions columns, const st
 // Plans an ASOF JOIN of two streams. The join's output watermark never passes a left row that has
 // not been emitted yet. So later operators can still use the left time column as their event time.
 std::optional<Planner::NodeOutput> Planner::plan_as_of_join(duckdb::LogicalComparisonJoin& join) {
-  const auto condition =
-      std::find_if(join.conditions.begin(), join.conditions.end(),
-                   [this](const auto& candidate) { return matches_only_past(candidate); });
+  const auto condition = std::ranges::find_if(
+      join.conditions, [this](const auto& candidate) { return matches_only_past(candidate); });
   if (condition == join.conditions.end() || !is_linear(join, 0)) {
     return std::nullopt;
   }
@@ -491,7 +490,7 @@ PlanNode Planner::make_interval_join_node(duckdb::LogicalComparisonJoin& join,
   const auto bindings = join.GetColumnBindings();
   // An anti join emits the unmatched rows of an outer join, so the other side's columns are NULL.
   for (size_t i = 0; type == JoinType::ANTI && i < columns.size(); ++i) {
-    if (std::find(input_columns.begin(), input_columns.end(), bindings[i]) == input_columns.end()) {
+    if (!std::ranges::contains(input_columns, bindings[i])) {
       columns[i] = constant(duckdb::Value(join.types[i]));
     }
   }
@@ -531,9 +530,8 @@ std::optional<Planner::IntervalJoinBounds> Planner::interval_of(
       continue;
     }
     const std::array columns = {left->column, right->column};
-    auto existing = std::find_if(found.begin(), found.end(), [&](const IntervalJoinBounds& bounds) {
-      return bounds.columns == columns;
-    });
+    auto existing = std::ranges::find_if(
+        found, [&](const IntervalJoinBounds& bounds) { return bounds.columns == columns; });
     if (existing == found.end()) {
       existing = found.insert(existing, IntervalJoinBounds{columns});
     }
@@ -616,9 +614,8 @@ bool Planner::matches_only_past(const duckdb::JoinCondition& condition) const {
 }
 
 WindowSpec Planner::find_event_time_spec(const NodeOutput& input) const {
-  const auto found =
-      std::find_if(input.columns.begin(), input.columns.end(),
-                   [this](const auto& binding) { return time_columns_.is_event_time(binding); });
+  const auto found = std::ranges::find_if(
+      input.columns, [this](const auto& binding) { return time_columns_.is_event_time(binding); });
   if (found == input.columns.end()) {
     return WindowSpec();
   }
@@ -744,8 +741,7 @@ ExpressionList common_partitions(const duckdb::LogicalOperator& op) {
   for (const auto& call : op.expressions) {
     const ExpressionList& partitions = as_window_call(call).Partitions();
     std::erase_if(keys, [&partitions](const auto& key) {
-      return std::none_of(partitions.begin(), partitions.end(),
-                          [&](const auto& item) { return item->Equals(*key); });
+      return std::ranges::none_of(partitions, [&](const auto& item) { return item->Equals(*key); });
     });
   }
   return keys;
@@ -754,7 +750,7 @@ ExpressionList common_partitions(const duckdb::LogicalOperator& op) {
 // Returns true if no key expression is volatile (like random()). A row's key is computed on arrival
 // and again whenever the query reruns over the row, and must have the same value each time.
 bool are_deterministic(const ExpressionList& keys) {
-  return std::none_of(keys.begin(), keys.end(), [](const auto& key) { return key->IsVolatile(); });
+  return std::ranges::none_of(keys, [](const auto& key) { return key->IsVolatile(); });
 }
 
 ExpressionList common_groups(const duckdb::LogicalAggregate& aggregate) {
@@ -1094,8 +1090,7 @@ Time Planner::ttl_of(size_t node) const {
 }
 
 void Planner::disable_state_ttl(PlanNode& node, bool is_state_unbounded) {
-  if (is_state_unbounded &&
-      std::any_of(node.ttls.begin(), node.ttls.end(), [](Time ttl) { return ttl > 0; })) {
+  if (is_state_unbounded && std::ranges::any_of(node.ttls, [](Time ttl) { return ttl > 0; })) {
     throw duckdb::BinderException(
         "state_ttl expires idle keys, but the step '%s' has no key, so its state would grow "
         "forever. Add a key (GROUP BY outside of ROLLUP, PARTITION BY, = in a join), use a window, "
@@ -1234,8 +1229,8 @@ std::optional<int64_t> rank_limit(duckdb::LogicalOperator& op,
       }
       continue;
     }
-    const auto found = std::find_if(expressions.begin(), expressions.end(),
-                                    [&rank](const auto& item) { return is_column(*item, rank); });
+    const auto found = std::ranges::find_if(
+        expressions, [&rank](const auto& item) { return is_column(*item, rank); });
     if ((*ancestor)->type != ClauseType::LOGICAL_PROJECTION || found == expressions.end()) {
       break;
     }

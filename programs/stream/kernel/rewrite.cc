@@ -23,7 +23,7 @@ bool provides_columns(duckdb::LogicalOperator& op, const duckdb::Expression& con
   bool has_all = true;
   duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
       condition, [&](const duckdb::BoundColumnRefExpression& column) {
-        has_all &= std::find(columns.begin(), columns.end(), column.Binding()) != columns.end();
+        has_all &= std::ranges::contains(columns, column.Binding());
       });
   return has_all;
 }
@@ -34,7 +34,7 @@ bool uses_columns_of(const duckdb::Expression& condition, duckdb::LogicalOperato
   bool has_any = false;
   duckdb::ExpressionIterator::VisitExpression<duckdb::BoundColumnRefExpression>(
       condition, [&](const duckdb::BoundColumnRefExpression& column) {
-        has_any |= std::find(columns.begin(), columns.end(), column.Binding()) != columns.end();
+        has_any |= std::ranges::contains(columns, column.Binding());
       });
   return has_any;
 }
@@ -132,9 +132,9 @@ void convert_to_any_joins(Clause& clause) {
     convert_to_any_joins(child);
   }
   auto* const join = join_of_type(*clause, duckdb::JoinType::INNER);
-  if (join != nullptr &&
-      std::none_of(join->conditions.begin(), join->conditions.end(),
-                   [](const auto& candidate) { return candidate.IsComparison(); })) {
+  if (join != nullptr && std::ranges::none_of(join->conditions, [](const auto& candidate) {
+        return candidate.IsComparison();
+      })) {
     auto any_join = duckdb::make_uniq<duckdb::LogicalAnyJoin>(duckdb::JoinType::INNER);
     any_join->condition = duckdb::JoinCondition::CreateExpression(std::move(join->conditions));
     any_join->children = std::move(join->children);

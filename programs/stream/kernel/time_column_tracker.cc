@@ -358,8 +358,7 @@ bool TimeColumnTracker::joins_by_window(const duckdb::LogicalComparisonJoin& joi
                                        (type == duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM &&
                                         !left.is_nullable && !right.is_nullable));
   };
-  return is_null_safe(join) &&
-         std::any_of(join.conditions.begin(), join.conditions.end(), compares_windows);
+  return is_null_safe(join) && std::ranges::any_of(join.conditions, compares_windows);
 }
 
 // Tracks time columns (such as the event time or window_start) through `op`. If expression i
@@ -410,8 +409,8 @@ bool TimeColumnTracker::is_computable_per_window(duckdb::LogicalOperator& op,
       propagate(op, op.expressions);
       // If the projection assigns rows to new windows, one of those may span several input windows.
       // The query then cannot be computed separately for each input window.
-      return std::none_of(op.expressions.begin(), op.expressions.end(),
-                          [](const auto& candidate) { return is_window_begin(*candidate); });
+      return std::ranges::none_of(
+          op.expressions, [](const auto& candidate) { return is_window_begin(*candidate); });
     case duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY: {
       const auto& aggregate = op.Cast<duckdb::LogicalAggregate>();
       duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> groups;
@@ -431,7 +430,7 @@ bool TimeColumnTracker::is_computable_per_window(duckdb::LogicalOperator& op,
     case duckdb::LogicalOperatorType::LOGICAL_DISTINCT:
       return includes_window_bound(op.Cast<duckdb::LogicalDistinct>().distinct_targets);
     case duckdb::LogicalOperatorType::LOGICAL_WINDOW:
-      return std::all_of(op.expressions.begin(), op.expressions.end(), [&](const auto& expression) {
+      return std::ranges::all_of(op.expressions, [&](const auto& expression) {
         return includes_window_bound(
             expression->template Cast<duckdb::BoundWindowExpression>().Partitions());
       });
@@ -473,16 +472,16 @@ const duckdb::ColumnBinding* null_time_filter_column(const duckdb::Expression& c
 
 bool is_null_safe(const duckdb::LogicalComparisonJoin& join) {
   return join.join_type != duckdb::JoinType::MARK ||
-         std::all_of(join.conditions.begin(), join.conditions.end(), [](const auto& condition) {
+         std::ranges::all_of(join.conditions, [](const auto& condition) {
            return condition.IsComparison() && condition.GetComparisonType() ==
                                                   duckdb::ExpressionType::COMPARE_NOT_DISTINCT_FROM;
          });
 }
 
 bool is_in_all_grouping_sets(const duckdb::LogicalAggregate& aggregate, size_t group) {
-  return std::all_of(
-      aggregate.grouping_sets.begin(), aggregate.grouping_sets.end(),
-      [group](const auto& set) { return set.contains(duckdb::ProjectionIndex(group)); });
+  return std::ranges::all_of(aggregate.grouping_sets, [group](const auto& set) {
+    return set.contains(duckdb::ProjectionIndex(group));
+  });
 }
 
 void refuse_sessions(const duckdb::LogicalOperator& op) {

@@ -25,7 +25,7 @@ void LatencyMeter::add(const LatencySample& sample) {
 
 void LatencyMeter::move_samples(std::vector<LatencySample>& source,
                                 std::vector<LatencySample>& target) {
-  target.insert(target.end(), source.begin(), source.end());
+  target.append_range(source);
   source.clear();
 }
 

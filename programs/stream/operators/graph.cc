@@ -253,13 +253,11 @@ Operator* OperatorGraph::source(const std::string& table) const {
 }
 
 bool OperatorGraph::has_pending_output() const {
-  return std::any_of(operators_.begin(), operators_.end(),
-                     [](const auto& op) { return op->has_pending_output(); });
+  return std::ranges::any_of(operators_, [](const auto& op) { return op->has_pending_output(); });
 }
 
 bool OperatorGraph::delays_checkpoint() const {
-  return std::any_of(operators_.begin(), operators_.end(),
-                     [](const auto& op) { return op->delays_checkpoint(); });
+  return std::ranges::any_of(operators_, [](const auto& op) { return op->delays_checkpoint(); });
 }
 
 Status OperatorGraph::emit_pending_output() const {
@@ -286,8 +284,7 @@ Status OperatorGraph::flush_mini_batch() const {
 }
 
 bool OperatorGraph::is_full() const {
-  return std::any_of(operators_.begin(), operators_.end(),
-                     [](const auto& op) { return op->is_full(); });
+  return std::ranges::any_of(operators_, [](const auto& op) { return op->is_full(); });
 }
 
 std::vector<size_t> OperatorGraph::bytes() const {

@@ -57,7 +57,7 @@ HotKeyCounter::HotKey HotKeyCounter::hottest() const {
 
 Status Operator::advance_watermark(size_t input, Time time) {
   input_watermarks_[input] = std::max(input_watermarks_[input], time);
-  const Time min_watermark = *std::min_element(input_watermarks_.begin(), input_watermarks_.end());
+  const Time min_watermark = *std::ranges::min_element(input_watermarks_);
   if (min_watermark <= current_watermark_) {
     return Status::success();
   }

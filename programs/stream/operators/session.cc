@@ -121,7 +121,7 @@ Status SessionOperator::close_sessions(Time time) {
 
 Status SessionOperator::take_closed(Time time, kernel::RowBuffer& closed) {
   const auto has_ended = [time](const auto& span) { return is_closed(span.second.end, time); };
-  if (std::none_of(earliest_sessions_.begin(), earliest_sessions_.end(), has_ended)) {
+  if (std::ranges::none_of(earliest_sessions_, has_ended)) {
     return Status::success();
   }
   RETURN_IF_ERROR(rows_.front().remove(

@@ -83,7 +83,7 @@ std::string find_option_conflict(const kernel::PythonFunction& function) {
     return "";
   }
   if (function.is_keyed() || !function.signature.starts_with(R"([["STRUCT",{"value":)") ||
-      function.signature.find(R"(,"error":["VARCHAR"]}])") == std::string::npos) {
+      !function.signature.contains(R"(,"error":["VARCHAR"]}])")) {
     return "on_error = 'return' needs RETURNS STRUCT(value TYPE, error VARCHAR), and a function "
            "that is not keyed";
   }

@@ -149,7 +149,7 @@ PageType merge_pages(const PageLimits& page_limits, std::vector<PageType> pages,
   std::sort(items.begin(), items.end(), [&](const EntryType& left, const EntryType& right) {
     return comes_before(left.*accessors.position, right.*accessors.position);
   });
-  const auto first_excess = std::find_if(items.begin(), items.end(), [&](const EntryType& each) {
+  const auto first_excess = std::ranges::find_if(items, [&](const EntryType& each) {
     return !earliest_resume.empty() && comes_before(earliest_resume, each.*accessors.position);
   });
   items.erase(first_excess, items.end());
@@ -186,9 +186,8 @@ struct PageCodec {
 // are summed. The index is "ready" only if it is ready in all groups, and it is "failed" if it has
 // failed in any group, even while others are still building.
 void merge_index_status(const IndexList::Index& part, IndexList& list) {
-  const auto found =
-      std::find_if(list.indexes.begin(), list.indexes.end(),
-                   [&](const IndexList::Index& index) { return index.name == part.name; });
+  const auto found = std::ranges::find_if(
+      list.indexes, [&](const IndexList::Index& index) { return index.name == part.name; });
   if (found == list.indexes.end()) {
     list.indexes.push_back(part);
     return;
@@ -272,7 +271,7 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
     // clash with the record that an earlier, unsplit batch has left in just one group.
     part_options.key = options.key.for_epoch(UINT64_MAX);
     for (const GroupId group : groups_of(parts.front().second.keyspace, {})) {
-      if (std::ranges::find(parts, group, &std::pair<GroupId, Verb>::first) == parts.end()) {
+      if (!std::ranges::contains(parts, group, &std::pair<GroupId, Verb>::first)) {
         send_internal_command(group, SweepDeleted{.limit = 0},
                               {.key = part_options.key, .timeout = part_options.timeout},
                               [](const Result<AdminResult>&, const AnswerOrigin&) {});

@@ -90,7 +90,7 @@ Status check_name(const std::string& name) {
            c == '_' || c == '.';
   };
   if (name.empty() || name.size() > limits::kNameBytesMax ||
-      !std::all_of(name.begin(), name.end(), is_valid_char)) {
+      !std::ranges::all_of(name, is_valid_char)) {
     return Status(Code::kInvalidArgument,
                   "a keyspace name must have 1 to 255 letters, digits, '-', '_' and '.'");
   }

@@ -239,9 +239,8 @@ Status Watches::PrefixWatch::set_start_revision(GroupRevision& position,
     position.delivered_through = usage.revision;
     return Status::success();
   }
-  const auto resume_position =
-      std::find_if(spec_.resume_positions.begin(), spec_.resume_positions.end(),
-                   [&](const GroupRevision& it) { return it.group == position.group; });
+  const auto resume_position = std::ranges::find_if(
+      spec_.resume_positions, [&](const GroupRevision& it) { return it.group == position.group; });
   if (resume_position == spec_.resume_positions.end()) {
     return Status(Code::kInvalidArgument, "the cursor belongs to another watch");
   }
@@ -366,8 +365,8 @@ void Watches::PrefixWatch::deliver_changes(size_t group_index, const ChangeList&
 void Watches::PrefixWatch::on_keyspace_dropped(size_t group_index) {
   poll_states_[group_index].is_dropped = true;
   poll_states_[group_index].scan->wake_all();
-  if (std::all_of(poll_states_.begin(), poll_states_.end(),
-                  [](const GroupPollState& poll_state) { return poll_state.is_dropped; })) {
+  if (std::ranges::all_of(poll_states_,
+                          [](const GroupPollState& poll_state) { return poll_state.is_dropped; })) {
     loop_.end(*this, Status(Reason::kKeyspaceDropped));
   }
 }

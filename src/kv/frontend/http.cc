@@ -197,8 +197,7 @@ class VerbParser {
 // deliberately rough: all headers that affect a write begin with "If-", "Idempotency-" or
 // "Quorate-", so it only looks at the first letter.
 bool has_no_options(const Request& request) {
-  return request.query.empty() &&
-         std::none_of(request.headers.begin(), request.headers.end(), [](const auto& header) {
+  return request.query.empty() && std::ranges::none_of(request.headers, [](const auto& header) {
            const char first = header.first.empty() ? ' ' : lower_case_of(header.first.front());
            return first == 'i' || first == 'q';
          });

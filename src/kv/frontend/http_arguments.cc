@@ -217,7 +217,7 @@ Status JsonBodyFields::finish() {
     const std::string_view name(field.key().data(), field.key().size());
     const std::string_view base_name = name.substr(
         0, name.size() - (name.ends_with(kBase64NameSuffix) ? kBase64NameSuffix.size() : 0));
-    if (std::find(known_names.begin(), known_names.end(), base_name) != known_names.end() &&
+    if (std::ranges::contains(known_names, base_name) &&
         (base_name.size() == name.size() || kv::is_bytes_field(base_name))) {
       continue;
     }

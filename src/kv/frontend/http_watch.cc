@@ -49,7 +49,7 @@ void write_change(GroupId group, const kv::Change& change, std::string& out) {
 }  // namespace
 
 ChangeJsonCache::Text ChangeJsonCache::json_of(GroupId group, const kv::Change& change) {
-  const auto found = std::find_if(entries_.begin(), entries_.end(), [&](const Entry& entry) {
+  const auto found = std::ranges::find_if(entries_, [&](const Entry& entry) {
     return entry.group == group && entry.revision == change.revision;
   });
   if (found != entries_.end()) {

@@ -104,8 +104,8 @@ Status not_indexable_error(std::string_view name) {
 // keeps its number until its entries are gone.
 uint16_t unused_index_number(std::span<const SecondaryIndexes::Index> indexes) {
   for (uint16_t number = 0;; ++number) {
-    if (std::none_of(indexes.begin(), indexes.end(),
-                     [number](const auto& it) { return it.record.number == number; })) {
+    if (std::ranges::none_of(indexes,
+                             [number](const auto& it) { return it.record.number == number; })) {
       return number;
     }
   }

@@ -352,7 +352,7 @@ std::optional<bool> RedisExecutor::conditions_hold(const RedisBatch& batch,
         keys_.read(keyspace_of(batch.keyspace, watched.db), watched.key, now, false).item;
     return item.modified == watched.modified && item.expiry_micros() == watched.expiry_micros;
   };
-  if (!std::all_of(batch.watched.begin(), batch.watched.end(), is_unchanged)) {
+  if (!std::ranges::all_of(batch.watched, is_unchanged)) {
     return false;
   }
   const KeyspaceId keyspace = keyspace_of(batch.keyspace, batch.db);

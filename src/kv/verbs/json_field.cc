@@ -130,11 +130,11 @@ class JsonFieldParser {
   // Narrows the match to the paths that continue with `name`. Their values are cleared, because if
   // a name occurs twice, the last occurrence wins.
   PathMatch enter_member(PathMatch outer, std::string_view name) {
-    if (std::ranges::find(name, '\\') != name.end()) {
+    if (std::ranges::contains(name, '\\')) {
       unescaped_ = unescape(name);
       name = unescaped_;
     }
-    if (name.empty() || std::ranges::find(name, '.') != name.end()) {
+    if (name.empty() || std::ranges::contains(name, '.')) {
       return {};
     }
     const size_t end = outer.prefix_length + name.size();

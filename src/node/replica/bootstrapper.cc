@@ -88,9 +88,8 @@ void Bootstrapper::on_peer_stage(NodeId from, std::string_view bytes) {
   const bool peer_saw_election = stage == BootstrapStage::kSeenElection;
   const uint64_t partitions = reader.varint();
   const uint64_t groups = reader.varint();
-  const bool is_initial_member =
-      std::any_of(options_.initial_members.begin(), options_.initial_members.end(),
-                  [from](const PeerAddresses& peer) { return peer.id == from; });
+  const bool is_initial_member = std::ranges::any_of(
+      options_.initial_members, [from](const PeerAddresses& peer) { return peer.id == from; });
   if ((!is_pending_ && !awaits_initial_members()) || (!peer_saw_election && !is_initial_member) ||
       stage > BootstrapStage::kBootstrapped || !reader.done() || partitions == 0 ||
       partitions > groups || groups > kSlots) {
@@ -132,8 +131,7 @@ void Bootstrapper::on_peer_stage(NodeId from, std::string_view bytes) {
 }
 
 bool Bootstrapper::record_ready_member(NodeId initial_member) {
-  if (std::find(ready_members_.begin(), ready_members_.end(), initial_member) ==
-      ready_members_.end()) {
+  if (!std::ranges::contains(ready_members_, initial_member)) {
     ready_members_.push_back(initial_member);
   }
   return ready_members_.size() + 1 >= options_.initial_members.size();
@@ -167,7 +165,7 @@ std::vector<NodeId> Bootstrapper::missing_members() const {
   std::vector<NodeId> missing;
   for (const PeerAddresses& peer : options_.initial_members) {
     if (awaits_initial_members() && peer.id != options_.id &&
-        std::find(ready_members_.begin(), ready_members_.end(), peer.id) == ready_members_.end()) {
+        !std::ranges::contains(ready_members_, peer.id)) {
       missing.push_back(peer.id);
     }
   }

@@ -195,8 +195,7 @@ void Replicas::create_initial_replicas(bool is_late) {
 
 // The intended leader campaigns before the others, so that leaders are balanced from the start.
 void Replicas::create_initial_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader) {
-  const bool is_local =
-      std::find(voters.begin(), voters.end(), context_.options.id) != voters.end();
+  const bool is_local = std::ranges::contains(voters, context_.options.id);
   if (!is_local || slots_[id.value()].group != nullptr) {
     return;
   }
@@ -272,7 +271,7 @@ void Replicas::clear_recovered_suspects() {
 // those entries. This replica can then neither follow nor lead. It is replaced by an empty replica,
 // which may not vote until it has received the leader's state.
 void Replicas::on_diverged(Group& group) {
-  if (std::find(diverged_.begin(), diverged_.end(), group.id()) == diverged_.end()) {
+  if (!std::ranges::contains(diverged_, group.id())) {
     diverged_.push_back(group.id());
     deps_.scheduler.schedule();
   }
@@ -559,9 +558,9 @@ std::vector<GroupId> Replicas::ids() const {
 }
 
 size_t Replicas::leader_count() const {
-  return static_cast<size_t>(std::count_if(
-      slots_.begin(), slots_.end(),
-      [](const ReplicaSlot& slot) { return slot.group != nullptr && slot.group->is_leader(); }));
+  return static_cast<size_t>(std::ranges::count_if(slots_, [](const ReplicaSlot& slot) {
+    return slot.group != nullptr && slot.group->is_leader();
+  }));
 }
 
 void Replicas::check_invariants() const {
@@ -623,7 +622,7 @@ std::vector<raft::LogHole> holes_of(const wal::RecoveredGroup& log, Index after)
 }
 
 bool is_in_hole(const wal::RecoveredGroup& log, Index index) {
-  return std::any_of(log.holes.begin(), log.holes.end(), [index](const wal::LogHole& hole) {
+  return std::ranges::any_of(log.holes, [index](const wal::LogHole& hole) {
     return hole.first <= index && index <= hole.last;
   });
 }
@@ -653,9 +652,8 @@ bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& sna
                    const Options& options) {
   raft::ConfigHistory configs(Index(), {});
   const std::vector<wal::SnapshotInfo> all = snapshots.list();
-  const auto info = std::find_if(all.begin(), all.end(), [&](const wal::SnapshotInfo& each) {
-    return each.group == log.group;
-  });
+  const auto info = std::ranges::find_if(
+      all, [&](const wal::SnapshotInfo& each) { return each.group == log.group; });
   if (!log.compacted.none() && info != all.end()) {
     if (const Result<raft::SnapshotMeta> meta = to_snapshot_meta(*info); meta.ok()) {
       configs.reset(meta->index, meta->config);

@@ -352,7 +352,7 @@ bool SnapshotSender::precedes_skipped_command(Index snapshot) const {
 void SnapshotSender::drop_idle() {
   const std::vector<raft::PeerView> peers = log_.raft().peers();
   std::erase_if(readers_, [&peers](const auto& reader) {
-    return std::none_of(peers.begin(), peers.end(), [&reader](const raft::PeerView& peer) {
+    return std::ranges::none_of(peers, [&reader](const raft::PeerView& peer) {
       return peer.node == reader.first && peer.snapshotting;
     });
   });

@@ -45,9 +45,8 @@ bool keys_overlap(const TouchedKeys& keys, const TouchedKeys& other) {
   if (keys.all_lines || other.all_lines) {
     return !keys.empty() && !other.empty();
   }
-  return std::any_of(keys.lines.begin(), keys.lines.end(), [&other](auto line) {
-    return std::find(other.lines.begin(), other.lines.end(), line) != other.lines.end();
-  });
+  return std::ranges::any_of(
+      keys.lines, [&other](auto line) { return std::ranges::contains(other.lines, line); });
 }
 
 Duration duration_at_rate(uint64_t cost_bytes) {
@@ -257,7 +256,7 @@ bool HeavyCommandQueue::has_conflict(GroupId group, const TouchedKeys& touched_k
   // search gives up after about a millisecond.
   constexpr uint64_t kComparisonsMax = 4'000'000;
   uint64_t comparisons = 0;
-  return std::any_of(waiting_.begin(), waiting_.end(), [&](const Command& command) {
+  return std::ranges::any_of(waiting_, [&](const Command& command) {
     if (command.group != group) {
       return false;
     }
@@ -361,9 +360,8 @@ void HeavyCommandQueue::fail_expired(Instant now) {
 }
 
 void HeavyCommandQueue::on_finished(uint64_t command_id, Instant now, PauseLength length) {
-  const auto sent =
-      std::find_if(inflight_.begin(), inflight_.end(),
-                   [command_id](const SentCommand& each) { return each.command_id == command_id; });
+  const auto sent = std::ranges::find_if(
+      inflight_, [command_id](const SentCommand& each) { return each.command_id == command_id; });
   if (sent == inflight_.end()) {
     return;
   }

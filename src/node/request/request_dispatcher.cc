@@ -408,7 +408,7 @@ std::vector<NodeId> RequestDispatcher::replicas_of(GroupId id) {
     replicas = group->raft().config().voters;
   }
   for (const NodeId node : replica_lookup_ ? replica_lookup_(id) : std::vector<NodeId>()) {
-    if (std::find(replicas.begin(), replicas.end(), node) == replicas.end()) {
+    if (!std::ranges::contains(replicas, node)) {
       replicas.push_back(node);
     }
   }

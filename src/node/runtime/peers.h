@@ -226,7 +226,7 @@ class Peers {
 
  private:
   [[nodiscard]] static bool contains_node(const std::vector<NodeId>& nodes, NodeId node) {
-    return std::find(nodes.begin(), nodes.end(), node) != nodes.end();
+    return std::ranges::contains(nodes, node);
   }
   [[nodiscard]] uint64_t lowest_write_rate(const raft::Config& members) const;
   [[nodiscard]] bool is_active_peer(NodeId peer, bool has_seen_election) const;

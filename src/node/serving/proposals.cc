@@ -348,7 +348,7 @@ void Proposals::reroute(InflightBatch& batch, Reroute& on_reroute) {
 }
 
 bool Proposals::has_unresolved() const {
-  return std::any_of(inflight_.begin(), inflight_.end(), [](const InflightBatch& batch) {
+  return std::ranges::any_of(inflight_, [](const InflightBatch& batch) {
     return !batch.overtaken && batch.earliest_deadline != Instant::never();
   });
 }
@@ -433,8 +433,7 @@ Duration Proposals::fail_expired(Instant now, bool is_speculating) {
 // batches. A batch may wait for seconds behind a script, so its commands can time out one by one.
 Duration Proposals::fail_expired_unproposed(Instant now, bool is_speculating) {
   const auto is_expired = [now](const PendingCommand& pending) { return pending.deadline <= now; };
-  const bool splits_open_batch =
-      std::any_of(open_commands_.begin(), open_commands_.end(), is_expired);
+  const bool splits_open_batch = std::ranges::any_of(open_commands_, is_expired);
   if (splits_open_batch) {
     closed_batches_.push_back(close_batch());
   }

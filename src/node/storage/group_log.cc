@@ -199,7 +199,7 @@ void GroupLog::retain_paused_entry(raft::Entry entry) {
 }
 
 void GroupLog::add_reads(std::span<const raft::LogReadRequest> reads) {
-  reads_.insert(reads_.end(), reads.begin(), reads.end());
+  reads_.append_range(reads);
 }
 
 }  // namespace quorate::node

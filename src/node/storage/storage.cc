@@ -261,8 +261,7 @@ Result<wal::Wal::OpenResult> Storage::open_log(env::Clock& clock, const wal::Opt
   wal_ = std::move(opened->wal);
   retention_ = std::make_unique<LogRetention>(*wal_, context_.options.awaits_log_readers);
   startup_messages_ = std::move(opened->messages);
-  startup_messages_.insert(startup_messages_.end(), snapshots_->messages().begin(),
-                           snapshots_->messages().end());
+  startup_messages_.append_range(snapshots_->messages());
   context_.counters.startup_corruptions = opened->corruption_count + snapshots_->messages().size();
   if (identity_.is_established && opened->groups.empty()) {
     ++context_.counters.startup_corruptions;

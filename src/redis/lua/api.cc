@@ -42,7 +42,7 @@ std::string_view trim_trailing_newlines(std::string_view error) {
 
 // Pushes the table {err = text}. A text of one word has no error code, and gets the prefix "ERR".
 int push_error(lua_State* lua, std::string_view text) {
-  push_text(lua, text.find(' ') == text.npos ? "ERR " : "");
+  push_text(lua, !text.contains(' ') ? "ERR " : "");
   push_text(lua, trim_trailing_newlines(text));
   lua_concat(lua, 2);
   return wrap_in_table(lua, "err");

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "redis/lua/lua.h"
 
+#include <algorithm>
 #include <list>
 
 #include "base/prng.h"
@@ -189,10 +190,9 @@ class LuaInterpreter final : public Interpreter {
       bytes += tenant.sandbox.bytes();
       return bytes > kCachedBytesMax || ++count > kCachedSandboxesMax;
     });
-    const auto found =
-        std::find_if(tenants_.begin(), tenants_.end(), [&](const TenantSandbox& tenant) {
-          return tenant.user == context.access.user && tenant.keyspace == context.view.keyspace();
-        });
+    const auto found = std::ranges::find_if(tenants_, [&](const TenantSandbox& tenant) {
+      return tenant.user == context.access.user && tenant.keyspace == context.view.keyspace();
+    });
     if (found == tenants_.end()) {
       tenants_.emplace_front().user = context.access.user;
       tenants_.front().keyspace = context.view.keyspace();

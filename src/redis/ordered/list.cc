@@ -329,7 +329,7 @@ void List::search(SequenceSide from, const std::function<bool(std::string_view)>
   for (BlockCursor block(*this, from); block.valid(); block.next()) {
     const Elements elements = block.elements();
     if (from == SequenceSide::kFirst
-            ? std::any_of(elements.begin(), elements.end(), std::cref(should_stop))
+            ? std::ranges::any_of(elements, std::cref(should_stop))
             : std::any_of(elements.rbegin(), elements.rend(), std::cref(should_stop))) {
       return;
     }

@@ -348,7 +348,7 @@ void pop_members(Call& call, SortedSet& set, const PopArguments& pop, bool as_pa
                   pop.end == SequenceSide::kFirst ? "zpopmin" : "zpopmax");
   if (!unacked.empty()) {
     std::vector<std::string_view> words = {"zadd", set.key(), "nx"};
-    words.insert(words.end(), unacked.begin(), unacked.end());
+    words.append_range(unacked);
     call.add_unacked_pop(words, expires);
   }
 }

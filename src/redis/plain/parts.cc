@@ -72,7 +72,7 @@ std::optional<state::Decimal> parse_decimal(std::string_view text, std::string_v
   if (state::Decimal number; state::Decimal::parse(text, number)) {
     return number;
   }
-  const bool is_number = !text.empty() && text.front() > ' ' && text.find('\0') == text.npos &&
+  const bool is_number = !text.empty() && text.front() > ' ' && !text.contains('\0') &&
                          Score::parse(text, Score::kBound).has_value();
   Call::require(is_infinite(text), is_number ? kFloatTooLarge : error);
   return std::nullopt;

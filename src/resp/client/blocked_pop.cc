@@ -71,7 +71,7 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
 bool BlockedPop::is_behind_waiting_command() const {
   return std::ranges::any_of(positions_, [](const auto& position) {
     const WaitQueues::Queue& queue = position.first->second;
-    return std::ranges::find(queue, State::kWaiting, &BlockedPop::state) != queue.end();
+    return std::ranges::contains(queue, State::kWaiting, &BlockedPop::state);
   });
 }
 

@@ -29,7 +29,7 @@ bool Context::has_majority(kv::KeyspaceId keyspace) const {
   const std::vector<GroupId> groups = kv.raft_groups_of(keyspace);
   return std::ranges::all_of(view.slots, [&](const SlotRangeView& slots) {
     return view.reaches_majority(slots) ||
-           (!slots.group.none() && std::ranges::find(groups, slots.group) == groups.end());
+           (!slots.group.none() && !std::ranges::contains(groups, slots.group));
   });
 }
 

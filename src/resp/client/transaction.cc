@@ -121,7 +121,7 @@ std::string_view Transaction::watch(std::span<const WatchedKey> keys) {
     return kTransactionsBusy;
   }
   queued_state.watched_bytes = bytes;
-  queued_state.watched_keys.insert(queued_state.watched_keys.end(), keys.begin(), keys.end());
+  queued_state.watched_keys.append_range(keys);
   return {};
 }
 

@@ -79,7 +79,7 @@ void read_users(const ReplyTarget& target, OnUsers done, Users users = {}) {
                          return target.fail(answer.status());
                        }
                        const auto& page = std::get<meta::PrincipalList>(*answer);
-                       users.insert(users.end(), page.principals.begin(), page.principals.end());
+                       users.append_range(page.principals);
                        if (page.more) {
                          return read_users(target, std::move(done), std::move(users));
                        }

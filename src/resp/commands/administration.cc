@@ -360,8 +360,7 @@ void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
       return target.fail(
           str_format("ERR Unknown option or number of arguments for CONFIG SET - '{}'", name));
     }
-    const bool is_duplicate =
-        std::ranges::find(settings, setting, &SettingValue::setting) != settings.end();
+    const bool is_duplicate = std::ranges::contains(settings, setting, &SettingValue::setting);
     const std::string reason(is_duplicate ? "duplicate parameter"
                                           : value_error(client, *setting, arguments[at + 1]));
     if (!reason.empty()) {

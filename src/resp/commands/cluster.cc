@@ -32,9 +32,8 @@ ClusterView view_of(Client& client) {
     const auto number = static_cast<uint16_t>(slot);
     const GroupId group = state::raft_group_of(api.group_of_slot(client.keyspace(), number));
     if (view.slots.empty() || group != last) {
-      const auto group_range =
-          std::find_if(groups.begin(), groups.end(),
-                       [&](const SlotRangeView& range) { return range.group == group; });
+      const auto group_range = std::ranges::find_if(
+          groups, [&](const SlotRangeView& range) { return range.group == group; });
       view.slots.push_back(group_range == groups.end() ? SlotRangeView() : *group_range);
       view.slots.back().first = number;
       last = group;
@@ -56,8 +55,8 @@ NodeId master_of(const ClusterView& view, const SlotRangeView& slots) {
   if (has_redis_address(view, slots.leader)) {
     return slots.leader;
   }
-  const auto fallback = std::find_if(slots.followers.begin(), slots.followers.end(),
-                                     [&](NodeId id) { return has_redis_address(view, id); });
+  const auto fallback =
+      std::ranges::find_if(slots.followers, [&](NodeId id) { return has_redis_address(view, id); });
   if (slots.leader.none() && fallback != slots.followers.end()) {
     return *fallback;
   }
@@ -134,7 +133,7 @@ void run_shards(Client& client, Arguments, ReplyWriter& reply) {
     const auto is_master = [&](const SlotRangeView& slots) {
       return master_of(view, slots) == node.id;
     };
-    if (!node.host.empty() && std::any_of(view.slots.begin(), view.slots.end(), is_master)) {
+    if (!node.host.empty() && std::ranges::any_of(view.slots, is_master)) {
       leaders.push_back(node.id);
     }
   }
@@ -202,7 +201,7 @@ void run_cluster_info(Client& client, Arguments, ReplyWriter& reply) {
       leaders.push_back(slots.leader);
     }
   }
-  std::sort(leaders.begin(), leaders.end());
+  std::ranges::sort(leaders);
   leaders.erase(std::unique(leaders.begin(), leaders.end()), leaders.end());
   const auto line = [](std::string_view name, uint64_t value) {
     return std::string(name) + ":" + std::to_string(value) + "\r\n";

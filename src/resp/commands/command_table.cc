@@ -208,10 +208,9 @@ CommandTable::Entry* CommandTable::find_by_arguments(Arguments arguments) {
   if (entry == nullptr || entry->subcommands.empty() || arguments.size() == 1) {
     return entry;
   }
-  const auto found = std::find_if(entry->subcommands.begin(), entry->subcommands.end(),
-                                  [&](const Entry* subcommand) {
-                                    return equals_ignore_case(arguments[1], subcommand->spec->name);
-                                  });
+  const auto found = std::ranges::find_if(entry->subcommands, [&](const Entry* subcommand) {
+    return equals_ignore_case(arguments[1], subcommand->spec->name);
+  });
   if (found == entry->subcommands.end()) {
     return nullptr;
   }

@@ -125,8 +125,7 @@ std::string name_error(const std::string& subject, std::string_view name) {
   if (name.size() > limits::kRespNameBytesMax) {
     return str_format("ERR {} cannot be longer than {} bytes.", subject, limits::kRespNameBytesMax);
   }
-  const bool is_printable =
-      std::all_of(name.begin(), name.end(), [](char c) { return c >= '!' && c <= '~'; });
+  const bool is_printable = std::ranges::all_of(name, [](char c) { return c >= '!' && c <= '~'; });
   if (is_printable) {
     return "";
   }

@@ -301,7 +301,7 @@ bool is_section_requested(const InfoSection& section, const std::vector<std::str
   if (words.empty()) {
     return section.by_default;
   }
-  return std::any_of(words.begin(), words.end(), [&](const std::string& word) {
+  return std::ranges::any_of(words, [&](const std::string& word) {
     return word == section.name || word == "all" || word == "everything" ||
            (word == "default" && section.by_default);
   });

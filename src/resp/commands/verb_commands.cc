@@ -63,9 +63,8 @@ const VerbCommand& command_of(Client& client, std::string_view name) {
 
 const verb::AnyApi& api_of(Client& client, const VerbCommand& command) {
   const std::span<const verb::AnyApi> services = client.context().services;
-  const auto found = std::find_if(services.begin(), services.end(), [&](const auto& api) {
-    return api.service() == command.service;
-  });
+  const auto found = std::ranges::find_if(
+      services, [&](const auto& api) { return api.service() == command.service; });
   ASSERT(found != services.end(), "the command's service is not registered");
   return *found;
 }
@@ -165,13 +164,11 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
 }
 
 CommandSpec spec_of(const VerbCommand& command) {
-  const auto required_count =
-      std::count_if(command.fields.begin(), command.fields.end(),
-                    [](const FieldInfo& field) { return field.is_required; });
-  const bool is_variadic =
-      std::any_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
-        return !field.is_required || field.type == verb::FieldType::kList;
-      });
+  const auto required_count = std::ranges::count_if(
+      command.fields, [](const FieldInfo& field) { return field.is_required; });
+  const bool is_variadic = std::ranges::any_of(command.fields, [](const FieldInfo& field) {
+    return !field.is_required || field.type == verb::FieldType::kList;
+  });
   const int words = static_cast<int>(required_count) + 1;
   const int key_position = verb::resource_of(command.fields) == nullptr ? 0 : 1;
   const VerbInfo& verb = *command.verb;
@@ -204,7 +201,7 @@ CommandSpec spec_of(const VerbCommand& command) {
 // needs a keyword (Rule::resp_name) that introduces its items. Without that keyword, the command
 // needs a hand-written handler.
 bool is_expressible_in_resp(const VerbCommand& command) {
-  return std::none_of(command.fields.begin(), command.fields.end(), [](const FieldInfo& field) {
+  return std::ranges::none_of(command.fields, [](const FieldInfo& field) {
     return field.type == verb::FieldType::kList && !field.items.empty() &&
            !field.items.front().name.empty() && field.rule->resp_name.empty();
   });

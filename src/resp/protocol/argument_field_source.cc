@@ -127,10 +127,10 @@ void ArgumentFieldSource::parse_options(Arguments arguments) {
 }
 
 const ArgumentFieldSource::NamedArguments* ArgumentFieldSource::find(const Field& field) const {
-  const auto found = std::find_if(field_arguments_.begin(), field_arguments_.end(),
-                                  [&field](const NamedArguments& named_arguments) {
-                                    return named_arguments.name == field.name;
-                                  });
+  const auto found =
+      std::ranges::find_if(field_arguments_, [&field](const NamedArguments& named_arguments) {
+        return named_arguments.name == field.name;
+      });
   if (found == field_arguments_.end()) {
     return nullptr;
   }

@@ -84,7 +84,7 @@ constexpr char kNoSuchMaster[] = "ERR No such master with that name";
 
 bool is_master_name(Client& client, std::string_view name) {
   const std::vector<std::string>& names = client.context().sentinel.names();
-  return std::ranges::find(names, name) != names.end();
+  return std::ranges::contains(names, name);
 }
 
 void write_instance(const ClusterView& view, const NodeView& node, std::string_view name,
@@ -175,7 +175,7 @@ std::vector<CommandSpec> filter_specs(std::span<const CommandSpec> specs,
                                       std::initializer_list<std::string_view> names) {
   std::vector<CommandSpec> found;
   std::ranges::copy_if(specs, std::back_inserter(found), [names](const CommandSpec& spec) {
-    return std::ranges::find(names, spec.name) != names.end();
+    return std::ranges::contains(names, spec.name);
   });
   return found;
 }

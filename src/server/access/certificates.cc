@@ -192,7 +192,7 @@ Status check_host(const std::string& host) {
                        name.find_first_not_of(
                            "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
                            "0123456789.-_") == name.npos;
-  if (is_name || (is_ip_address(host) && host.find('%') == host.npos)) {
+  if (is_name || (is_ip_address(host) && !host.contains('%'))) {
     return Status::success();
   }
   return {Code::kInvalidArgument,

@@ -72,8 +72,7 @@ class ConfigFileParser {
     const std::string_view line = text_.substr(position_, text_.find('\n', position_) - position_);
     const bool is_section = line[0] == '[';
     return skip_extent_ == SkipExtent::kLine || is_section ||
-           (skip_extent_ == SkipExtent::kList && is_bare_char(line[0]) &&
-            line.find('=') != line.npos);
+           (skip_extent_ == SkipExtent::kList && is_bare_char(line[0]) && line.contains('='));
   }
 
   // Skips spaces and comments. If `skip_newlines` is true, it also skips line ends.
@@ -142,9 +141,8 @@ class ConfigFileParser {
     } else {
       RETURN_IF_ERROR(parse_value(setting));
     }
-    const auto other =
-        std::find_if(out_.settings.begin(), out_.settings.end(),
-                     [this](const ParsedSetting& each) { return each.name == name_; });
+    const auto other = std::ranges::find_if(
+        out_.settings, [this](const ParsedSetting& each) { return each.name == name_; });
     if (other != out_.settings.end()) {
       return syntax_error(str_format("'{}' was set at {} already", name_, other->origin));
     }
@@ -320,9 +318,8 @@ class SettingsCollector {
         value = flag.substr(equals + 1);
         flag.resize(equals);
       }
-      const auto key =
-          std::find_if(config_keys().begin(), config_keys().end(),
-                       [&flag](const ConfigKeySpec& each) { return flag_of(each.name) == flag; });
+      const auto key = std::ranges::find_if(
+          config_keys(), [&flag](const ConfigKeySpec& each) { return flag_of(each.name) == flag; });
       if (key == config_keys().end()) {
         report_unknown_flag(flag);
         // Skip the unknown flag's value, so that it is not reported as a second error.
@@ -365,9 +362,8 @@ class SettingsCollector {
   // True if all of these settings have valid values, so that they can be checked against each
   // other.
   [[nodiscard]] bool are_valid(std::initializer_list<std::string_view> names) const {
-    return std::none_of(names.begin(), names.end(), [this](std::string_view name) {
-      return invalid_.contains(std::string(name));
-    });
+    return std::ranges::none_of(
+        names, [this](std::string_view name) { return invalid_.contains(std::string(name)); });
   }
 
  private:
@@ -541,9 +537,8 @@ void check_consistency(const Config& config, SettingsCollector& collector) {
   require({}, config.cluster_nodes.empty() || config.cluster_join.empty(),
           "cluster.nodes and cluster.join exclude each other: set cluster.nodes to create a "
           "cluster, or cluster.join to join one");
-  const bool includes_this_node =
-      std::any_of(config.cluster_nodes.begin(), config.cluster_nodes.end(),
-                  [&config](const ClusterNode& each) { return each.id == config.node; });
+  const bool includes_this_node = std::ranges::any_of(
+      config.cluster_nodes, [&config](const ClusterNode& each) { return each.id == config.node; });
   require({"node", "cluster.nodes"}, config.cluster_nodes.empty() || includes_this_node,
           "cluster.nodes must name this node too");
 }
@@ -568,9 +563,8 @@ void find_tls_files(Config& config) {
 // name.
 void fill_advertised_addresses(const std::string& host_name, Config& config,
                                SettingsCollector& collector) {
-  const auto own_entry =
-      std::find_if(config.cluster_nodes.begin(), config.cluster_nodes.end(),
-                   [&config](const ClusterNode& each) { return each.id == config.node; });
+  const auto own_entry = std::ranges::find_if(
+      config.cluster_nodes, [&config](const ClusterNode& each) { return each.id == config.node; });
   const auto fill = [&](const char* name, const Address& listen,
                         std::optional<Address>& advertise_address,
                         std::optional<Address> default_address) {
@@ -742,8 +736,7 @@ std::vector<std::string> environment_warnings(const std::vector<std::string>& va
   }
   std::vector<std::string> warnings;
   for (const std::string& variable : variables) {
-    if (!variable.starts_with(kEnvPrefix) ||
-        std::find(names.begin(), names.end(), variable) != names.end()) {
+    if (!variable.starts_with(kEnvPrefix) || std::ranges::contains(names, variable)) {
       continue;
     }
     if (const ConfigKeySpec* const key = first_key_in_section(variable)) {

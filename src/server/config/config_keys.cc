@@ -138,7 +138,7 @@ Status set_load_balancer(Config& config, const SettingValues& values) {
 }
 
 Status check_one_of(const std::string& value, std::initializer_list<std::string_view> allowed) {
-  if (std::find(allowed.begin(), allowed.end(), value) != allowed.end()) {
+  if (std::ranges::contains(allowed, value)) {
     return Status::success();
   }
   std::string list;

@@ -143,7 +143,7 @@ std::string round_trips_json(const NodeSample& sample) {
 
 bool has_replica_on(const http::GroupStatus& group, NodeId node) {
   const auto contains_node = [node](const std::vector<NodeId>& members) {
-    return std::find(members.begin(), members.end(), node) != members.end();
+    return std::ranges::contains(members, node);
   };
   return contains_node(group.voters) || contains_node(group.learners);
 }

@@ -61,8 +61,8 @@ void replace(std::string& text, std::string_view placeholder, const std::string&
 }
 
 bool is_alive(const http::ClusterStatus& status, NodeId node) {
-  return std::any_of(status.nodes.begin(), status.nodes.end(),
-                     [node](const http::NodeStatus& row) { return row.id == node && row.alive; });
+  return std::ranges::any_of(
+      status.nodes, [node](const http::NodeStatus& row) { return row.id == node && row.alive; });
 }
 
 bool is_meta_leader(const http::ClusterStatus& status) { return status.meta_leader == status.node; }
@@ -110,8 +110,7 @@ void EventDetector::check_leaders(const StatusUpdate& update) {
     NodeId& leader = leaders_[group.id];
     if (group.leader == update.status.node && leader != group.leader) {
       won_groups.push_back(group.id);
-      if (!leader.none() && std::find(previous_leaders.begin(), previous_leaders.end(), leader) ==
-                                previous_leaders.end()) {
+      if (!leader.none() && !std::ranges::contains(previous_leaders, leader)) {
         previous_leaders.push_back(leader);
       }
     }
@@ -155,12 +154,11 @@ void EventDetector::check_leaderless(const StatusUpdate& update) {
     }
     since = Instant::never();
     const auto alive = [&update](NodeId node) { return is_alive(update.status, node); };
-    const auto first_live_voter = std::find_if(group.voters.begin(), group.voters.end(), alive);
+    const auto first_live_voter = std::ranges::find_if(group.voters, alive);
     if (first_live_voter != group.voters.end() && *first_live_voter == update.status.node) {
       leaderless_groups.push_back(group.id);
       const auto dead_count =
-          group.voters.size() -
-          static_cast<size_t>(std::count_if(group.voters.begin(), group.voters.end(), alive));
+          group.voters.size() - static_cast<size_t>(std::ranges::count_if(group.voters, alive));
       const std::string replica_count_text = pluralize(group.voters.size(), "replica", "replicas");
       if (dead_count == 0) {
         detail = str_format("All {} respond, but some may be halted or have lost data",
@@ -232,9 +230,8 @@ void EventDetector::check_liveness(const http::NodeStatus& node_status, Observed
     if (node_status.alive) {
       add_event(Severity::kNote, "up", name + " responds again");
     } else {
-      const auto led_count = static_cast<uint64_t>(std::count_if(
-          leaders_.begin(), leaders_.end(),
-          [&node_status](const auto& group) { return group.second == node_status.id; }));
+      const auto led_count = static_cast<uint64_t>(std::ranges::count_if(
+          leaders_, [&node_status](const auto& group) { return group.second == node_status.id; }));
       add_event(Severity::kWarning, "down", name + " does not respond",
                 led_count == 0 ? "" : "It led " + pluralize(led_count, "group", "groups"));
     }

@@ -59,8 +59,8 @@ void merge_report(ObjectReport& total, const Status& status, std::string_view by
   ObjectReport report;
   if (status.ok() && bytes.starts_with(static_cast<char>(kObjectsRequestTag)) &&
       verb::read_value(bytes.substr(1), report)) {
-    total.active.insert(total.active.end(), report.active.begin(), report.active.end());
-    total.samples.insert(total.samples.end(), report.samples.begin(), report.samples.end());
+    total.active.append_range(report.active);
+    total.samples.append_range(report.samples);
   }
 }
 

@@ -84,7 +84,7 @@ std::optional<TrafficClass> classify_command(std::string_view command) {
     // may block. Verbs are matched by prefix, so that lock.acquiremany matches "acquire". lock.call
     // can run any verb, so it counts as blocking if any verb does.
     return TrafficClass{
-        service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
+        service.id, std::ranges::any_of(verbs, [&](const auto& verb) {
           return (verb.may_wait || verb.verb.may_block) &&
                  (word == "call" || word.starts_with(verb::command_name_of(verb.verb)));
         })};
@@ -153,7 +153,7 @@ namespace {
 template <class Row, class Value>
 Row& find_or_add_row(std::vector<Row>& rows, Value Row::* member, Value value) {
   const auto found =
-      std::find_if(rows.begin(), rows.end(), [&](const Row& row) { return row.*member == value; });
+      std::ranges::find_if(rows, [&](const Row& row) { return row.*member == value; });
   if (found != rows.end()) {
     return *found;
   }

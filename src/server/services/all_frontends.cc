@@ -49,7 +49,7 @@ resp::CommandTable::Families all_commands() {
     static const std::vector<resp::CommandSpec> kVerbs =
         resp::verb_specs(all_services(), hand_written);
     families.push_back(kVerbs);
-    families.insert(families.end(), hand_written.begin(), hand_written.end());
+    families.append_range(hand_written);
     return families;
   }();
   return kFamilies;

@@ -25,9 +25,8 @@ std::span<const verb::ServiceInfo> all_services() {
 
 const verb::ServiceInfo& service_info(state::ServiceId id) {
   const std::span<const verb::ServiceInfo> services = all_services();
-  const auto found =
-      std::find_if(services.begin(), services.end(),
-                   [id](const verb::ServiceInfo& service) { return service.id == id; });
+  const auto found = std::ranges::find_if(
+      services, [id](const verb::ServiceInfo& service) { return service.id == id; });
   ASSERT(found != services.end(), "the service is missing from all_services()");
   return *found;
 }

@@ -245,7 +245,7 @@ std::string name_of_batch(const kv::RedisBatch& batch) {
     // Take the name from the command table, so that no bytes sent by a client reach the server's
     // log.
     const redis::Command* const command = redis::find_command(words.front());
-    if (command != nullptr && std::ranges::find(names, command->name) == names.end()) {
+    if (command != nullptr && !std::ranges::contains(names, command->name)) {
       names.push_back(command->name);
     }
   }

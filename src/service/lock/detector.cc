@@ -57,7 +57,7 @@ std::set<std::string> DeadlockGraph::select_blockers(const std::set<std::string>
       }
     }
   }
-  std::sort(by_blocker_count.begin(), by_blocker_count.end());
+  std::ranges::sort(by_blocker_count);
   std::set<std::string> selected;
   for (auto at = by_blocker_count.begin(); at != by_blocker_count.end() && selected.size() < max;
        ++at) {
@@ -178,7 +178,7 @@ std::vector<DeadlockGraph::CycleEdge> DeadlockGraph::cycle_through(
     cycle.push_back(edge);
     name = from;
   }
-  std::reverse(cycle.begin(), cycle.end());
+  std::ranges::reverse(cycle);
   return cycle;
 }
 
@@ -209,10 +209,9 @@ const BlockedRequest& victim_of(const std::vector<DeadlockGraph::CycleEdge>& cyc
 }
 
 std::string format_cycle(const std::vector<DeadlockGraph::CycleEdge>& cycle) {
-  const bool is_one_domain =
-      std::all_of(cycle.begin(), cycle.end(), [&](const DeadlockGraph::CycleEdge& edge) {
-        return edge.wait->domain == cycle.front().wait->domain;
-      });
+  const bool is_one_domain = std::ranges::all_of(cycle, [&](const DeadlockGraph::CycleEdge& edge) {
+    return edge.wait->domain == cycle.front().wait->domain;
+  });
   std::vector<CycleStep> steps;
   for (const DeadlockGraph::CycleEdge& edge : cycle) {
     const std::string note = str_format(" (domain {})", edge.wait->domain);

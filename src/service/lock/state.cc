@@ -166,7 +166,7 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
 bool State::is_retry_of_granted_wait(const Acquire& command, const Owner& owner) const {
   return owner.wait.state == WaitState::kGranted && !command.ticket.none() &&
          owner.wait.ticket == command.ticket &&
-         std::all_of(command.items.begin(), command.items.end(), [&](const Acquire::Item& item) {
+         std::ranges::all_of(command.items, [&](const Acquire::Item& item) {
            const Hold* const held = find_hold(&owner, find_lock(command.owner.domain, item.name));
            return held != nullptr && held->token <= owner.wait.token;
          });
@@ -272,9 +272,8 @@ Answer State::begin_wait(Owner& owner, Wait wait, Duration lease) {
     ASSERT(is_new);
   }
   yields_.add(owner.held_locks.size());
-  const bool may_block_others =
-      std::any_of(owner.held_locks.begin(), owner.held_locks.end(),
-                  [](const auto& held) { return !held.second->queue.empty(); });
+  const bool may_block_others = std::ranges::any_of(
+      owner.held_locks, [](const auto& held) { return !held.second->queue.empty(); });
   if (may_block_others && !MUTANT(lock_deadlocks_are_let_be)) {
     const std::vector<const Owner*> cycle = wait_graph_.find_deadlock(owner);
     if (!cycle.empty()) {
@@ -553,8 +552,8 @@ const Hold* State::find_hold(const Owner* owner, const Lock* lock) {
 // or downgrade the lock: that would add edges to the wait-for graph without a deadlock check.
 bool State::is_waiting_for(const Owner& owner, const Lock& lock) {
   return owner.wait.is_waiting() &&
-         std::any_of(owner.wait.items.begin(), owner.wait.items.end(),
-                     [&](const WaitItem& item) { return item.lock == &lock; });
+         std::ranges::any_of(owner.wait.items,
+                             [&](const WaitItem& item) { return item.lock == &lock; });
 }
 
 // Makes the owner a holder of the requested lock, and returns the fencing token. A new holder gets
@@ -820,7 +819,7 @@ HoldTimes::Percentiles HoldTimes::percentiles(DomainId domain, std::string_view 
     return {};
   }
   std::vector<uint32_t> sorted = found->second.millis;
-  std::sort(sorted.begin(), sorted.end());
+  std::ranges::sort(sorted);
   const auto percentile = [&sorted](size_t percent) {
     return Duration::millis(sorted[(sorted.size() * percent + 99) / 100 - 1]);
   };

@@ -166,7 +166,7 @@ const Lock& WaitGraph::contended_lock(const Owner& owner, const Owner& blocker) 
   for (const WaitItem& item : owner.wait.items) {
     Blockers blockers;
     add_blockers(owner, item, blockers);
-    if (std::find(blockers.begin(), blockers.end(), &blocker) != blockers.end()) {
+    if (std::ranges::contains(blockers, &blocker)) {
       return *item.lock;
     }
   }
@@ -324,7 +324,7 @@ std::vector<const Owner*> WaitGraph::shortest_cycle(const Owner& owner) {
           cycle.push_back(it);
         }
         cycle.push_back(&owner);
-        std::reverse(cycle.begin(), cycle.end());
+        std::ranges::reverse(cycle);
         return cycle;
       }
       if (blocker->cleared_in_search != previous_search &&

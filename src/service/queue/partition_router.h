@@ -564,7 +564,7 @@ inline void merge_into(const QueueDetails& part, const AnswerOrigin&, QueueDetai
   }
 }
 inline void merge_into(const MessagePage& part, const AnswerOrigin&, MessagePage& total) {
-  total.messages.insert(total.messages.end(), part.messages.begin(), part.messages.end());
+  total.messages.append_range(part.messages);
   total.more = total.more || part.more;
 }
 inline void merge_into(const PartitionList& part, const AnswerOrigin& origin,
@@ -692,9 +692,8 @@ std::vector<PartitionBatch<V>> PartitionRouter<Api>::split_by_partition(
                                          ? verb.last_message_id
                                          : MessageId();
       if (!base_command.dedup_entries.empty() || !base_command.last_message_id.none()) {
-        const auto batch = std::find_if(
-            batches.begin(), batches.end(),
-            [&](const PartitionBatch<V>& each) { return each.partition == partition; });
+        const auto batch = std::ranges::find_if(
+            batches, [&](const PartitionBatch<V>& each) { return each.partition == partition; });
         PartitionBatch<V>& target = batch == batches.end()
                                         ? batches.emplace_back(PartitionBatch<V>{
                                               .partition = partition, .verb = base_command})
@@ -738,8 +737,7 @@ struct PartitionRouter<Api>::BatchFanOut {
   void merge_part(const BatchPart& part, ReceiptBatchResult& total) const {
     total.processed_count += part.answer->processed_count;
     total.lease_end = std::max(total.lease_end, part.answer->lease_end);
-    total.stale_receipts.insert(total.stale_receipts.end(), part.answer->stale_receipts.begin(),
-                                part.answer->stale_receipts.end());
+    total.stale_receipts.append_range(part.answer->stale_receipts);
   }
   void merge_part(const BatchPart& part, BulkOperationResult& total) const {
     total.count += part.answer->count;
@@ -759,8 +757,7 @@ struct PartitionRouter<Api>::BatchFanOut {
       } else if (part.answer.status().code() == Code::kLeaseLost) {
         lease_lost_error = part.answer.status();
         if constexpr (std::same_as<typename V::Answer, ReceiptBatchResult>) {
-          total.stale_receipts.insert(total.stale_receipts.end(), part.receipts.begin(),
-                                      part.receipts.end());
+          total.stale_receipts.append_range(part.receipts);
         }
       } else if (failure.ok() || part.answer.status().code() == Code::kUnknownOutcome) {
         failure = part.answer.status();

@@ -959,8 +959,7 @@ Status State::check_fence_capacity(const Queue* queue, const Fenced& command) co
     return resolve_receipt(queue, receipt).has_value();
   };
   const Ack* const ack = std::get_if<Ack>(&command.op);
-  const bool frees_space =
-      ack != nullptr && std::any_of(ack->receipts.begin(), ack->receipts.end(), is_valid_receipt);
+  const bool frees_space = ack != nullptr && std::ranges::any_of(ack->receipts, is_valid_receipt);
   const bool has_watermark =
       queue != nullptr && table_
                               .find(key_of(RecordKind::kFenceWatermark, queue->record.incarnation,
@@ -1051,8 +1050,7 @@ Answer State::run(const Append& command, const ApplyContext& context) {
                                context.at + kFenceLifetimeDefault};
     timers_.add(after.expires_at, key);
     table_.put(key, encode_watermark(after));
-    result.messages.insert(result.messages.end(), produced->messages.begin(),
-                           produced->messages.end());
+    result.messages.append_range(produced->messages);
     answer = std::move(result);
   }
   return answer;

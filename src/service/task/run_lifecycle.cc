@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "service/task/run_lifecycle.h"
 
+#include <algorithm>
 #include <map>
 #include <set>
 #include <utility>
@@ -408,8 +409,8 @@ Answer RunLifecycle::run(const Cancel& command, const ApplyContext& context) {
     advance_run(*run, context);
     return CancelResult{unfinished};
   }
-  if (!std::all_of(command.tasks.begin(), command.tasks.end(),
-                   [run](TaskNumber task) { return has_task(*run, task); })) {
+  if (!std::ranges::all_of(command.tasks,
+                           [run](TaskNumber task) { return has_task(*run, task); })) {
     return Status(Code::kNotFound, "the run has no such task");
   }
   uint64_t count = 0;

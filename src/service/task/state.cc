@@ -586,9 +586,7 @@ Answer answer_query(const SchedulerIndex& scheduler, const Heartbeat& query) {
     }
   }
   for (const AttemptId& attempt : worker.attempts()) {
-    if (scheduler.is_stopping(attempt) &&
-        std::find(query.held_attempts.begin(), query.held_attempts.end(), attempt) ==
-            query.held_attempts.end()) {
+    if (scheduler.is_stopping(attempt) && !std::ranges::contains(query.held_attempts, attempt)) {
       heartbeat_result.attempts_to_stop.push_back(attempt);
     }
   }

@@ -214,8 +214,8 @@ void WorkerCommandExecutor::push_tasks(std::string_view pool_name, const ApplyCo
   }
   const Pool& pool = *found;
   // A task that needs no processor can still go to a worker whose processors are all busy.
-  const bool has_zero_cpu_task = std::any_of(
-      pool.requirement_classes.begin(), pool.requirement_classes.end(), [](const auto& entry) {
+  const bool has_zero_cpu_task =
+      std::ranges::any_of(pool.requirement_classes, [](const auto& entry) {
         return entry.second.waiting > 0 && entry.second.requirements.cpu == 0;
       });
   scheduler_.yields().add(pool.requirement_classes.size() / 4);

@@ -25,12 +25,12 @@ enum class MismatchReason : uint8_t {
 
 bool has_label(const Worker& worker, std::string_view label) {
   const std::vector<std::string_view>& labels = worker.record->labels;
-  return label == worker.name || std::find(labels.begin(), labels.end(), label) != labels.end();
+  return label == worker.name || std::ranges::contains(labels, label);
 }
 
 bool has_labels(const Worker& worker, const Requirements& requirements) {
-  return std::all_of(requirements.labels.begin(), requirements.labels.end(),
-                     [&worker](std::string_view label) { return has_label(worker, label); });
+  return std::ranges::all_of(
+      requirements.labels, [&worker](std::string_view label) { return has_label(worker, label); });
 }
 
 bool understands_payload(const Worker& worker, const Requirements& requirements) {
@@ -58,17 +58,15 @@ uint64_t resource_in_use(const Worker& worker, std::string_view name) {
 bool is_large_enough(const WorkerRecord& record, const Requirements& requirements) {
   return requirements.cpu <= record.cpu &&
          (record.memory == 0 || requirements.memory <= record.memory) &&
-         std::all_of(requirements.slots.begin(), requirements.slots.end(),
-                     [&record](const ResourceAmount& resource) {
-                       return resource.count <= resource_count(record.slots, resource.name);
-                     });
+         std::ranges::all_of(requirements.slots, [&record](const ResourceAmount& resource) {
+           return resource.count <= resource_count(record.slots, resource.name);
+         });
 }
 
 auto find_held_lock(const Pool& pool, const Requirements& requirements) {
-  return std::find_if(requirements.locks.begin(), requirements.locks.end(),
-                      [&pool](std::string_view lock) {
-                        return pool.locks.contains(lock) || pool.retained_locks.contains(lock);
-                      });
+  return std::ranges::find_if(requirements.locks, [&pool](std::string_view lock) {
+    return pool.locks.contains(lock) || pool.retained_locks.contains(lock);
+  });
 }
 
 MismatchReason mismatch_reason(const Run& run, const Worker& worker,
@@ -170,11 +168,10 @@ bool fits_now(const Pool& pool, const Worker& worker, const Requirements& requir
   const bool has_capacity =
       (worker.cpu_used + requirements.cpu <= record.cpu || requirements.cpu == 0) &&
       (worker.memory_used + requirements.memory <= record.memory || record.memory == 0) &&
-      std::all_of(requirements.slots.begin(), requirements.slots.end(),
-                  [&](const ResourceAmount& resource) {
-                    return resource_in_use(worker, resource.name) + resource.count <=
-                           resource_count(record.slots, resource.name);
-                  });
+      std::ranges::all_of(requirements.slots, [&](const ResourceAmount& resource) {
+        return resource_in_use(worker, resource.name) + resource.count <=
+               resource_count(record.slots, resource.name);
+      });
   return !has_exclusive_conflict && (has_capacity || MUTANT(task_overloads_workers)) &&
          (MUTANT(task_ignores_locks) ||
           find_held_lock(pool, requirements) == requirements.locks.end());

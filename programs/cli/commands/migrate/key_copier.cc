@@ -497,7 +497,7 @@ class FingerprintSink final : public KeySink {
   // a member twice.
   Fingerprint take_fingerprint(const std::string& key) {
     Fingerprint fingerprint = std::move(fingerprints_[key]);
-    std::sort(fingerprint.hashes.begin(), fingerprint.hashes.end());
+    std::ranges::sort(fingerprint.hashes);
     fingerprint.hashes.erase(std::unique(fingerprint.hashes.begin(), fingerprint.hashes.end()),
                              fingerprint.hashes.end());
     return fingerprint;

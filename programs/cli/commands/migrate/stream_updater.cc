@@ -45,7 +45,7 @@ Result<EntryPage> find_missing_entries(RedisEndpoint& peer, const std::string& k
   EntryPage found;
   RETURN_IF_ERROR(for_each_entry_page(peer, {"XRANGE", key, page.front()[0], page.back()[0]},
                                       [&found](const EntryPage& entries) {
-                                        found.insert(found.end(), entries.begin(), entries.end());
+                                        found.append_range(entries);
                                         return true;
                                       }));
   if (found == page) {

@@ -162,7 +162,7 @@ class QueueSource final : public Source {
   // After that, the watermark follows the slowest partition.
   kernel::Time watermark_limit() const override {
     if (redelivery_deadline_ && Clock::now() >= *redelivery_deadline_) {
-      return *std::min_element(watermarks_.begin(), watermarks_.end());
+      return *std::ranges::min_element(watermarks_);
     }
     return kernel::kBeginOfTime;
   }
@@ -287,7 +287,7 @@ class QueueSource final : public Source {
           std::ranges::all_of(*partitions, is_empty)) {
         caught_up_at_ = queried_at_;
       }
-      max_watermark_at_query_ = *std::max_element(watermarks_.begin(), watermarks_.end());
+      max_watermark_at_query_ = *std::ranges::max_element(watermarks_);
       next_query_at_ = Clock::now() + kEmptyCheckInterval;
     }
     if ((is_partitioned_ || table_.follows_clock) && !partitions_query_ &&

@@ -180,8 +180,9 @@ class KafkaSource final : public Source {
       group_->poll();
     }
     // The source ends only if it has stop offsets. Otherwise more messages or partitions may come.
-    if (is_bounded_ && std::all_of(partitions_.begin(), partitions_.end(),
-                                   [](const auto& entry) { return entry.second.is_finished(); })) {
+    if (is_bounded_ && std::ranges::all_of(partitions_, [](const auto& entry) {
+          return entry.second.is_finished();
+        })) {
       return false;
     }
     MessageBatch messages(rows_max());
@@ -203,7 +204,7 @@ class KafkaSource final : public Source {
   // Before the first read(), the source always reports ready, because only read() starts fetching.
   bool is_ready() const override { return !decoder_ || rd_kafka_queue_length(queue_.get()) > 0; }
   bool is_idle() const override {
-    return std::none_of(partitions_.begin(), partitions_.end(), [this](const auto& entry) {
+    return std::ranges::none_of(partitions_, [this](const auto& entry) {
       return !entry.second.is_finished() && !is_partition_idle(entry.second);
     });
   }

@@ -1265,7 +1265,7 @@ FlinkRelation FlinkPlanner::lookup_join(duckdb::LogicalOperator& op, size_t side
     candidate = rows.add(candidate, "STRING").name;
     rows.fields.pop_back();
     FlinkFields fields = table.fields_of(candidate);
-    fields.insert(fields.end(), rows.fields.begin(), rows.fields.end());
+    fields.append_range(rows.fields);
     matches.push_back(
         str_format("CASE WHEN {} IS NULL THEN FALSE ELSE {} END", candidate,
                    flink_expression(*condition, names_of(fields), rows.duckdb_caller())));

@@ -640,7 +640,7 @@ void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool windo
     (join.type == "RIGHT" ? *this : right).clear_window();
   }
   window_ = window;
-  fields.insert(fields.end(), right.fields.begin(), right.fields.end());
+  fields.append_range(right.fields);
   if (join.condition) {
     on_condition += join.condition(fields);
   }
