@@ -55,7 +55,7 @@ inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 //     only rises when the operator finalizes an upgrade. Until then any node can be downgraded;
 //   - if a replica gets an entry above its own level, it stops applying its group instead of
 //     skipping the entry and differing from the others from then on.
-inline constexpr uint8_t kFormatLevel = 5;
+inline constexpr uint8_t kFormatLevel = 6;
 // The lowest level that a log entry or a stored record can have. A command that needs no later
 // level may leave Command::level unset.
 inline constexpr uint8_t kBaselineLevel = 1;
