@@ -426,15 +426,7 @@ Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
 }
 
 std::string new_idempotency_key() {
-  static constexpr char kHex[] = "0123456789abcdef";
-  std::string key;
-  for (int word = 0; word < 2; ++word) {
-    const uint64_t bits = random_bits();
-    for (int shift = 60; shift >= 0; shift -= 4) {
-      key += kHex[(bits >> shift) & 15];
-    }
-  }
-  return key;
+  return str_format("{:016x}{:016x}", random_bits(), random_bits());
 }
 
 Status resolve_node_urls(Options& options) {

@@ -47,7 +47,7 @@ struct BackupSummary {
 
 Result<HaltedGroupCutoffs> read_cutoffs(const Arguments& arguments) {
   HaltedGroupCutoffs cutoffs;
-  for (const std::string& text : split_comma_list(arguments.value("--before").value_or(""))) {
+  for (const std::string& text : split_list(arguments.value("--before").value_or(""))) {
     const std::optional<state::CommandId> command = state::CommandId::parse(text);
     if (!command.has_value() || !cutoffs.emplace(command->group.value(), *command).second) {
       return Status(

@@ -4,7 +4,9 @@
 #include <array>
 #include <charconv>
 #include <chrono>
-#include <cstdio>
+
+#include "base/format.h"
+#include "base/time.h"
 
 namespace quorate::cli {
 namespace {
@@ -168,17 +170,8 @@ std::string name_of(RestorePoint::Deletion deletion) {
 }
 
 std::string format_time(uint64_t at_ms) {
-  const std::chrono::sys_time<milliseconds> at{milliseconds(at_ms)};
-  const auto day = std::chrono::floor<std::chrono::days>(at);
-  const std::chrono::year_month_day date(day);
-  const auto millis_of_day = static_cast<unsigned>((at - day).count());
-  std::array<char, 48> text{};
-  (void)std::snprintf(text.data(), text.size(), "%04d-%02u-%02uT%02u:%02u:%02u.%03uZ",
-                      static_cast<int>(date.year()), static_cast<unsigned>(date.month()),
-                      static_cast<unsigned>(date.day()), millis_of_day / 3'600'000,
-                      millis_of_day / 60'000 % 60, millis_of_day / 1'000 % 60,
-                      millis_of_day % 1'000);
-  return text.data();
+  return str_format("{}.{:03}Z", format_utc(static_cast<int64_t>(at_ms / 1'000), "%FT%T"),
+                    at_ms % 1'000);
 }
 
 }  // namespace quorate::cli

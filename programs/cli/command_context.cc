@@ -297,7 +297,7 @@ std::string_view intended_command(std::string_view word, std::span<const Command
     return command->name;
   }
   for (const auto& [words, name] : kSuggestions) {
-    if (std::ranges::count(split_comma_list(words), word) != 0 &&
+    if (std::ranges::count(split_list(words), word) != 0 &&
         find_command(name, commands) != nullptr) {
       return name;
     }
@@ -309,7 +309,7 @@ Result<client::Options> read_client_options(const Arguments& arguments) {
   client::Options options;
   const std::string nodes = arguments.value("--node").value_or(get_env("QUORATE_NODES"));
   if (!nodes.empty()) {
-    options.nodes = split_comma_list(nodes);
+    options.nodes = split_list(nodes);
   }
   if (const auto text = arguments.value("--timeout")) {
     const Result<Duration> timeout =
@@ -460,22 +460,6 @@ boost::json::value parse_json(std::string_view text) {
     return boost::json::value();
   }
   return value;
-}
-
-std::vector<std::string> split_comma_list(std::string_view text) {
-  std::vector<std::string> nodes;
-  while (!text.empty()) {
-    const size_t comma = text.find(',');
-    if (comma != 0) {
-      nodes.emplace_back(text.substr(0, comma));
-    }
-    if (comma == std::string_view::npos) {
-      text = std::string_view();
-    } else {
-      text = text.substr(comma + 1);
-    }
-  }
-  return nodes;
 }
 
 ConsoleIo standard_io() {

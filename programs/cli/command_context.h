@@ -130,7 +130,5 @@ struct Command {
 [[nodiscard]] Result<client::Options> read_client_options(const Arguments& arguments);
 // Parses a body that should be JSON; returns null if it is not.
 [[nodiscard]] boost::json::value parse_json(std::string_view text);
-// Splits a comma-separated list such as "a:1,b:2", and skips empty items.
-[[nodiscard]] std::vector<std::string> split_comma_list(std::string_view text);
 
 }  // namespace quorate::cli

@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/text.h"
 
 namespace quorate::cli {
 namespace {
@@ -85,10 +86,7 @@ Items top_level_items(std::span<const CompletionCommand> top_level_commands) {
 // ---- bash ---------------------------------------------------------------------------------------
 
 std::string bash_words(const Items& items) {
-  std::string names;
-  for (const CompletionItem& item : items) {
-    names.append(names.empty() ? "" : " ").append(item.name);
-  }
+  const std::string names = join(items, " ", &CompletionItem::name);
   if (names.empty()) {
     return "";
   }
@@ -127,13 +125,9 @@ std::string bash_script(std::span<const CompletionCommand> top_level_commands) {
 
 // Formats the items as an array for zsh's _describe function, which expects 'name:summary'.
 std::string zsh_items(const Items& items) {
-  std::string list;
-  for (const CompletionItem& item : items) {
-    if (!list.empty()) {
-      list.append(" ");
-    }
-    list.append(shell_quoted(item.name + (item.summary.empty() ? "" : ":" + item.summary)));
-  }
+  const std::string list = join(items, " ", [](const CompletionItem& item) {
+    return shell_quoted(item.name + (item.summary.empty() ? "" : ":" + item.summary));
+  });
   if (list.empty()) {
     return "";
   }

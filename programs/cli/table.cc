@@ -3,21 +3,23 @@
 
 #include <algorithm>
 #include <charconv>
+#include <ctime>
 #include <utility>
 
 #include "base/format.h"
+#include "base/text.h"
+#include "base/time.h"
 
 namespace quorate::cli {
 
 std::string escape_for_terminal(std::string_view bytes) {
-  static constexpr char kDigits[] = "0123456789abcdef";
   std::string text;
   for (const char character : bytes) {
     const auto byte = static_cast<unsigned char>(character);
     if (byte >= ' ' && byte != 0x7f) {
       text += character;
     } else {
-      text += {'\\', 'x', kDigits[byte / 16], kDigits[byte % 16]};
+      text += {'\\', 'x', hex_digit(byte >> 4), hex_digit(byte)};
     }
   }
   return text;
@@ -154,6 +156,13 @@ MetricSums sum_metrics(std::string_view text) {
     }
   }
   return sums;
+}
+
+std::string format_local_time(uint64_t millis) {
+  const auto seconds = static_cast<std::time_t>(millis / 1'000);
+  std::tm parts{};
+  ::localtime_r(&seconds, &parts);
+  return format_utc(seconds + parts.tm_gmtoff, "%F %T");
 }
 
 }  // namespace quorate::cli

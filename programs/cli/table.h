@@ -47,4 +47,7 @@ using MetricSums = std::map<std::string, double, std::less<>>;
 // Parses the Prometheus text format. It skips invalid lines.
 [[nodiscard]] MetricSums sum_metrics(std::string_view text);
 
+// Formats the milliseconds since 1970 in local time, which users can compare with their clock.
+[[nodiscard]] std::string format_local_time(uint64_t millis);
+
 }  // namespace quorate::cli

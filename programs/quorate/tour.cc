@@ -235,17 +235,6 @@ Environment make_environment(const std::string& folder, const std::string& nodes
   return environment;
 }
 
-std::string join(const std::vector<std::string>& words) {
-  std::string text;
-  for (const std::string& word : words) {
-    if (!text.empty()) {
-      text += ",";
-    }
-    text += word;
-  }
-  return text;
-}
-
 // Indents continuation lines so that they line up with the first line.
 std::string indent_continuations(std::string_view command) {
   std::string out;
@@ -315,9 +304,9 @@ class Tour {
       cluster_->await_all_ready();
     } else {
       nodes_ = context_.client_options().nodes;
-      print_paragraph(str_format("This tour uses the cluster at {}.", join(nodes_)));
+      print_paragraph(str_format("This tour uses the cluster at {}.", join(nodes_, ",")));
     }
-    environment_ = make_environment(folder_, join(nodes_), owns_cluster_);
+    environment_ = make_environment(folder_, join(nodes_, ","), owns_cluster_);
     return run_step(
         {.text = "", .command = "quorate cluster status", .expected_output = "have a leader"});
   }

@@ -38,10 +38,9 @@ std::string project_folder_name(const std::string& project) {
   for (const char c : project) {
     hash = (hash ^ static_cast<uint8_t>(c)) * 1'099'511'628'211U;
   }
-  constexpr std::string_view kHex = "0123456789abcdef";
   std::string digits;
   for (int at = 0; at < 12; ++at, hash >>= 4U) {
-    digits += kHex[hash & 15U];
+    digits += hex_digit(hash);
   }
   return str_format("{}-{}", fs::path(project).filename().string(), digits);
 }

@@ -7,6 +7,7 @@
 #include <iostream>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "programs/cli/arguments.h"
 #include "programs/cli/command_context.h"
 #include "programs/system/files.h"
@@ -261,7 +262,7 @@ int certs_main(const Args& args) {
     }
   }
   const std::vector<std::string> hosts =
-      cli::split_comma_list(arguments->value("--hosts").value_or("localhost,127.0.0.1"));
+      split_list(arguments->value("--hosts").value_or("localhost,127.0.0.1"));
   for (const std::string& arg : arguments->words) {
     const std::string stem = (is_node_cert ? "node-" : "client-") + arg;
     const CertificateSpec request = {stem, is_node_cert ? stem : arg,

@@ -113,7 +113,7 @@ struct ClusterInitSpec {
 
 // The first host is the load balancer. A host that is invalid is left for check_new_cluster().
 void set_shared_hosts(const std::string& list, ClusterInitSpec& cluster) {
-  cluster.shared_hosts = cli::split_comma_list(list);
+  cluster.shared_hosts = split_list(list);
   if (cluster.shared_hosts.empty()) {
     return;
   }
@@ -503,7 +503,7 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
     return report_usage_error(
         "init", "--replace must be the number of one of several nodes in " + cluster.directory);
   }
-  cluster.machines[node] = cli::split_comma_list(arguments.words[0]);
+  cluster.machines[node] = split_list(arguments.words[0]);
   if (const Status status = check_new_cluster(cluster); !status.ok()) {
     return report_usage_error("init", status.message());
   }
@@ -547,7 +547,7 @@ int init_main(const Args& args) {
     return report_usage_error("init", "--node and --replace need --add");
   }
   for (uint32_t node = 1; node <= arguments->words.size(); ++node) {
-    cluster.machines[node] = cli::split_comma_list(arguments->words[node - 1]);
+    cluster.machines[node] = split_list(arguments->words[node - 1]);
   }
   if (const Status status = check_new_cluster(cluster); !status.ok()) {
     return report_usage_error("init", status.message());

@@ -293,9 +293,7 @@ quorate::Status resolve_cluster(quorate::stream::WorkerOptions& worker) {
     return quorate::Status(addresses.status().code(),
                            "QUORATE_NODES: " + addresses.status().message());
   }
-  for (const std::string& address : *addresses) {
-    worker.nodes += (worker.nodes.empty() ? "" : ",") + address;
-  }
+  worker.nodes = quorate::join(*addresses, ",");
   return quorate::Status::success();
 }
 

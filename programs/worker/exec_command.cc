@@ -476,7 +476,7 @@ Result<RemoteTask> parse_remote_task(const cli::Arguments& arguments) {
   remote.task.cpu = needs->cpu;
   remote.task.memory = needs->memory;
   remote.task.slots = needs->slots;
-  remote.task.labels = split_comma_list(arguments.value("--labels").value_or(""));
+  remote.task.labels = split_list(arguments.value("--labels").value_or(""));
   if (const auto text = arguments.value("--time-limit")) {
     const Result<Duration> limit =
         cli::parse_duration_flag(*text, "--time-limit", kTaskDurationLimits);

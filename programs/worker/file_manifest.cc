@@ -122,12 +122,7 @@ std::string digest_of_file(const std::string& path, uint64_t size) {
   std::array<unsigned char, EVP_MAX_MD_SIZE> digest = {};
   unsigned length = 0;
   EVP_DigestFinal_ex(hash_context.get(), digest.data(), &length);
-  constexpr std::string_view kHex = "0123456789abcdef";
-  std::string text;
-  for (unsigned at = 0; at < length; ++at) {
-    text += kHex[digest[at] >> 4U];
-    text += kHex[digest[at] & 15U];
-  }
+  const std::string text = hex({reinterpret_cast<const char*>(digest.data()), length});
   return count == 0 ? text : "";  // a negative count is a read error
 }
 

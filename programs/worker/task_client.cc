@@ -444,21 +444,9 @@ Result<uint64_t> parse_byte_size(std::string_view text, std::string_view flag) {
   return *bytes;
 }
 
-std::vector<std::string> split_comma_list(std::string_view text) {
-  std::vector<std::string> names;
-  while (!text.empty()) {
-    const size_t end = std::min(text.find(','), text.size());
-    if (end > 0) {
-      names.emplace_back(text.substr(0, end));
-    }
-    text.remove_prefix(std::min(end + 1, text.size()));
-  }
-  return names;
-}
-
 Result<ResourceAmounts> parse_resource_amounts(std::string_view text, std::string_view flag) {
   ResourceAmounts amounts;
-  for (const std::string& each : split_comma_list(text)) {
+  for (const std::string& each : split_list(text)) {
     const size_t equals = std::min(each.find('='), each.size());
     const std::string name = each.substr(0, equals);
     const std::string value = equals == each.size() ? "1" : each.substr(equals + 1);

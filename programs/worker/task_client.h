@@ -214,7 +214,5 @@ struct ResourceAmounts {
 // The valid range for lease durations and task time limits.
 inline constexpr cli::DurationLimits kTaskDurationLimits = {
     .min = Duration::millis(1), .max = Duration::seconds(int64_t{365} * 86'400)};
-// Splits a comma-separated list and drops empty items.
-[[nodiscard]] std::vector<std::string> split_comma_list(std::string_view text);
 
 }  // namespace quorate::worker

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "base/format.h"
+#include "programs/cli/table.h"
 #include "programs/worker/commands.h"
 
 #include <unistd.h>
@@ -247,14 +248,6 @@ class ScratchFolder {
   std::string path_;
 };
 
-std::string now_as_text() {
-  const std::time_t now = std::time(nullptr);
-  std::tm parts = {};
-  std::array<char, 32> text = {};
-  localtime_r(&now, &parts);
-  return {text.data(), std::strftime(text.data(), text.size(), "%Y-%m-%d %H:%M:%S", &parts)};
-}
-
 // ---- one run ------------------------------------------------------------------------------------
 
 // Writes a report to `path`; "-" means standard output.
@@ -328,7 +321,7 @@ runner::RunMetadata run_metadata_of(const TestOptions& options, const HistorySto
     metadata.command += " " + word;
   }
   metadata.machine = runner::host_name();
-  metadata.date = now_as_text();
+  metadata.date = cli::format_local_time(static_cast<uint64_t>(std::time(nullptr)) * 1'000);
   return metadata;
 }
 

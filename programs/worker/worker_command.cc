@@ -11,6 +11,7 @@
 #include <mutex>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "clients/http/http_client.h"
 #include "programs/runner/ctest.h"
 #include "programs/runner/processors.h"
@@ -150,7 +151,7 @@ Result<WorkerOptions> worker_options(const cli::CommandContext& context) {
 
 void add_labels(const cli::Arguments& arguments, WorkerOffer& offer) {
   utsname system = {};
-  offer.labels = split_comma_list(arguments.value("--labels").value_or(""));
+  offer.labels = split_list(arguments.value("--labels").value_or(""));
   offer.labels.push_back(offer.name);
   offer.labels.emplace_back(verbs::kCommandWorkerLabel);
   if (uname(&system) == 0) {

@@ -10,11 +10,13 @@
 #include "base/bytes.h"
 #include "base/codec.h"
 #include "base/crc.h"
+#include "base/format.h"
 #include "base/function.h"
 #include "base/hash.h"
 #include "base/prng.h"
 #include "base/status.h"
 #include "base/text.h"
+#include "base/time.h"
 
 namespace quorate {
 namespace {
@@ -323,6 +325,47 @@ TEST(text, an_integer_is_parsed_only_if_it_is_valid_and_in_range) {
   int64_t below = 0;
   EXPECT_TRUE(parse_whole_number("-7", below));
   EXPECT_EQ(below, -7);
+}
+
+TEST(text, split_keeps_empty_parts_and_split_list_omits_them) {
+  EXPECT_EQ(join(split(",a,,b,", ','), "|"), "|a||b|");
+  EXPECT_EQ(split("", ',').size(), 1);
+  EXPECT_EQ(join(split_list(",a,,b,"), "|"), "a|b");
+  EXPECT_TRUE(split_list("").empty());
+  EXPECT_EQ(join(split("a b/c", '/'), "/", percent_encode), "a%20b/c");
+}
+
+TEST(text, trim_removes_only_the_given_characters_at_the_ends) {
+  EXPECT_EQ(trim(" \t a b\r\n"), "a b");
+  EXPECT_EQ(trim(" \n"), "");
+  EXPECT_EQ(trim_end("/a/ /", "/"), "/a/ ");
+}
+
+TEST(text, hex_digits_round_trip_and_other_characters_have_no_value) {
+  EXPECT_EQ(hex(std::string_view("\x00\x7f\xab", 3)), "007fab");
+  for (size_t value = 0; value < 16; ++value) {
+    EXPECT_EQ(hex_value(hex_digit(value)), static_cast<int>(value));
+    EXPECT_EQ(hex_value(upper_hex_digit(value)), static_cast<int>(value));
+  }
+  int digits = 0;
+  for (int byte = 0; byte < 256; ++byte) {
+    digits += hex_value(static_cast<char>(byte)) >= 0;
+  }
+  EXPECT_EQ(digits, 22);
+}
+
+// Replicated error messages depend on this.
+TEST(format, integers_and_strings_have_the_same_bytes_as_when_they_are_appended) {
+  EXPECT_EQ(str_format("{} {} {} {}", uint8_t{65}, INT64_MIN, UINT64_MAX, GroupId(7)),
+            "65 -9223372036854775808 18446744073709551615 7");
+  const std::string binary("{}\0\xff", 4);
+  EXPECT_EQ(str_format("{}{}{}", '<', binary, ">"), "<" + binary + ">");
+}
+
+TEST(format, a_time_is_printed_in_utc_unless_it_is_out_of_range) {
+  EXPECT_EQ(format_utc(1'769'853'600), "2026-01-31T10:00:00Z");
+  EXPECT_EQ(format_utc(-1, "%F %T"), "1969-12-31 23:59:59");
+  EXPECT_EQ(format_utc(INT64_MAX), "");
 }
 
 }  // namespace

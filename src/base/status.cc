@@ -136,4 +136,6 @@ std::string Status::to_string() const {
   return text;
 }
 
+Status copy_error(const Status& error) { return error; }
+
 }  // namespace quorate

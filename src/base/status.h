@@ -163,7 +163,8 @@ class [[nodiscard]] Result {
   }
 
   [[nodiscard]] bool ok() const { return status_.ok(); }
-  [[nodiscard]] const Status& status() const { return status_; }
+  [[nodiscard]] const Status& status() const& { return status_; }
+  [[nodiscard]] Status status() && { return status_; }  // a reference would dangle
   [[nodiscard]] T& value() & {
     ASSERT(ok(), status_.message().c_str());
     return value_;
@@ -181,7 +182,7 @@ class [[nodiscard]] Result {
   T& operator*() & { return value(); }
   const T& operator*() const& { return value(); }
   T&& operator*() && { return std::move(value()); }
-  operator Status() const { return status_; }  // NOLINT: lets RETURN_IF_ERROR pass it on
+  operator Status() const { return status_; }  // NOLINT: lets a caller pass the error on
 
  private:
   union {
@@ -190,12 +191,20 @@ class [[nodiscard]] Result {
   Status status_;
 };
 
+// For RETURN_IF_ERROR. The copy is not inline, so that the macro's thousands of uses stay small.
+[[nodiscard, gnu::cold]] Status copy_error(const Status& error);
+template <class T>
+[[nodiscard]] Status copy_error(const Result<T>& result) {
+  return copy_error(result.status());
+}
+
 }  // namespace quorate
 
 // Evaluates a Status or a Result. If it is an error, returns it from the enclosing function.
-#define RETURN_IF_ERROR(expression)                                             \
-  do {                                                                          \
-    if (::quorate::Status status_ = (expression); !status_.ok()) [[unlikely]] { \
-      return status_;                                                           \
-    }                                                                           \
+// The expression must not return a reference into a temporary.
+#define RETURN_IF_ERROR(expression)                                         \
+  do {                                                                      \
+    if (const auto& checked_ = (expression); !checked_.ok()) [[unlikely]] { \
+      return ::quorate::copy_error(checked_);                               \
+    }                                                                       \
   } while (false)

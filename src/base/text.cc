@@ -84,25 +84,41 @@ size_t utf8_length(std::string_view bytes) {
   return bad ? 0 : length;
 }
 
-int hex_value(char c) {
-  if (c >= '0' && c <= '9') {
-    return c - '0';
-  }
-  if (c >= 'a' && c <= 'f') {
-    return c - 'a' + 10;
-  }
-  if (c >= 'A' && c <= 'F') {
-    return c - 'A' + 10;
-  }
-  return -1;
-}
-
 bool is_unreserved(char c) {
   return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-' ||
          c == '.' || c == '_' || c == '~';
 }
 
 }  // namespace
+
+std::vector<std::string_view> split(std::string_view text, char separator) {
+  std::vector<std::string_view> parts;
+  for (size_t at = text.find(separator); at != text.npos; at = text.find(separator)) {
+    parts.push_back(text.substr(0, at));
+    text.remove_prefix(at + 1);
+  }
+  parts.push_back(text);
+  return parts;
+}
+
+std::vector<std::string> split_list(std::string_view text, char separator) {
+  std::vector<std::string> parts;
+  for (const std::string_view part : split(text, separator)) {
+    if (!part.empty()) {
+      parts.emplace_back(part);
+    }
+  }
+  return parts;
+}
+
+std::string_view trim(std::string_view text, std::string_view characters) {
+  text.remove_prefix(std::min(text.find_first_not_of(characters), text.size()));
+  return trim_end(text, characters);
+}
+
+std::string_view trim_end(std::string_view text, std::string_view characters) {
+  return text.substr(0, text.find_last_not_of(characters) + 1);  // npos + 1 is 0
+}
 
 bool is_utf8(std::string_view bytes) {
   for (bytes.remove_prefix(plain_prefix_length(bytes, has_non_ascii)); !bytes.empty();
@@ -143,6 +159,16 @@ size_t unescaped_prefix_length(std::string_view bytes) {
     ++at;
   }
   return at;
+}
+
+std::string hex(std::string_view bytes) {
+  std::string text;
+  text.reserve(2 * bytes.size());
+  for (const unsigned char byte : bytes) {
+    text += hex_digit(byte >> 4);
+    text += hex_digit(byte);
+  }
+  return text;
 }
 
 std::string base64_encode(std::string_view bytes) {
@@ -212,7 +238,6 @@ std::optional<std::string> percent_decode(std::string_view text, bool plus_is_sp
 }
 
 std::string percent_encode(std::string_view bytes) {
-  static constexpr char kHex[] = "0123456789ABCDEF";
   std::string text;
   text.reserve(bytes.size());
   for (const char c : bytes) {
@@ -221,8 +246,8 @@ std::string percent_encode(std::string_view bytes) {
     } else {
       const auto byte = static_cast<unsigned char>(c);
       text += '%';
-      text += kHex[byte >> 4];
-      text += kHex[byte & 15];
+      text += upper_hex_digit(byte >> 4);
+      text += upper_hex_digit(byte);
     }
   }
   return text;

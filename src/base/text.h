@@ -1,16 +1,42 @@
 // SPDX-License-Identifier: Apache-2.0
-// Text utilities: base64 and percent-encoding, parsing of numbers, and suggestions for misspelled
-// words.
+// Text utilities: splitting, joining and trimming; hex, base64 and percent-encoding; parsing of
+// numbers; and suggestions for misspelled words.
 #pragma once
 
 #include <charconv>
 #include <concepts>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
 namespace quorate {
+
+// Returns the parts between the separators, including the empty ones. The views point into `text`.
+[[nodiscard]] std::vector<std::string_view> split(std::string_view text, char separator);
+// Like split(), but omits the empty parts and copies the others.
+[[nodiscard]] std::vector<std::string> split_list(std::string_view text, char separator = ',');
+
+// Returns the elements with the separator between them. `text_of` turns an element into a string.
+template <class Range, class TextOf = std::identity>
+[[nodiscard]] std::string join(const Range& elements, std::string_view separator,
+                               TextOf text_of = {}) {
+  std::string text;
+  std::string_view next_separator;
+  for (const auto& element : elements) {
+    text.append(next_separator).append(std::invoke(text_of, element));
+    next_separator = separator;
+  }
+  return text;
+}
+
+inline constexpr std::string_view kWhitespace = " \t\r\n";
+// These remove any of the given characters from both ends of the text, or only from its end.
+[[nodiscard]] std::string_view trim(std::string_view text,
+                                    std::string_view characters = kWhitespace);
+[[nodiscard]] std::string_view trim_end(std::string_view text,
+                                        std::string_view characters = kWhitespace);
 
 [[nodiscard]] bool is_utf8(std::string_view bytes);
 // True if the bytes should be written as a plain JSON string: they are valid UTF-8, and escaping
@@ -27,6 +53,20 @@ inline void append_with_headroom(std::string_view part, std::string& out) {
     out.reserve(out.size() + part.size() + kHeadroomBytes);
   }
   out.append(part);
+}
+
+// Returns two lower-case hex digits for each byte. To print a number, use str_format("{:x}", ...).
+[[nodiscard]] std::string hex(std::string_view bytes);
+// These return the hex digit of the lowest four bits.
+[[nodiscard]] constexpr char hex_digit(size_t bits) { return "0123456789abcdef"[bits & 15]; }
+[[nodiscard]] constexpr char upper_hex_digit(size_t bits) { return "0123456789ABCDEF"[bits & 15]; }
+// Returns the value of a hex digit of either case, or -1 for any other character.
+[[nodiscard]] constexpr int hex_value(char c) {
+  if (c >= '0' && c <= '9') {
+    return c - '0';
+  }
+  const int lower = c | 0x20;
+  return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
 }
 
 [[nodiscard]] std::string base64_encode(std::string_view bytes);

@@ -7,6 +7,7 @@
 
 #include <compare>
 #include <cstdint>
+#include <string>
 
 namespace quorate {
 
@@ -83,5 +84,9 @@ class Stamp {
   constexpr explicit Stamp(int64_t n) : micros_(n) {}
   int64_t micros_ = 0;
 };
+
+// Formats the seconds since 1970 in UTC, with a pattern of strftime(). The default gives
+// 2027-01-31T10:00:00Z. The result is empty if the time is out of range.
+[[nodiscard]] std::string format_utc(int64_t seconds, const char* pattern = "%FT%TZ");
 
 }  // namespace quorate

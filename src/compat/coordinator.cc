@@ -5,7 +5,6 @@
 #include <algorithm>
 #include <charconv>
 #include <cmath>
-#include <cstdio>
 #include <random>
 
 #include "base/format.h"
@@ -256,11 +255,7 @@ std::string new_task_id(const http::Request& request) {
     }
   }
   seed += request.caller == nullptr ? "" : "\n" + request.caller->name();
-  char text[33];
-  (void)std::snprintf(text, sizeof(text), "%016llx%016llx",
-                      static_cast<unsigned long long>(hash64(seed)),
-                      static_cast<unsigned long long>(hash64(seed + "\n")));
-  return text;
+  return str_format("{:016x}{:016x}", hash64(seed), hash64(seed + "\n"));
 }
 
 // Other kinds of values can only have a meaning for the framework's own workers.

@@ -5,11 +5,11 @@
 
 #include <algorithm>
 #include <charconv>
-#include <ctime>
 
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/text.h"
+#include "base/time.h"
 #include "http/arguments.h"
 
 namespace quorate::compat {
@@ -235,11 +235,6 @@ std::string json_name(std::string_view name) {
   return is_utf8(name) ? std::string(name) : percent_encode(name);
 }
 
-std::string iso_time(Stamp time) {
-  const auto seconds = static_cast<std::time_t>(time.millis() / 1'000);
-  std::tm parts{};
-  char text[48];
-  return {text, std::strftime(text, sizeof(text), "%FT%T+00:00", gmtime_r(&seconds, &parts))};
-}
+std::string iso_time(Stamp time) { return format_utc(time.millis() / 1'000, "%FT%T+00:00"); }
 
 }  // namespace quorate::compat

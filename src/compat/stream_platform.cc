@@ -2,8 +2,8 @@
 // The routes of the stream processing platform. Its jobs are those of the default pool, and its
 // task managers are that pool's stream workers.
 #include <algorithm>
-#include <cstdio>
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/text.h"
 #include "compat/form.h"
@@ -60,10 +60,7 @@ auto respond_with_array(const Call& call, Write write) {
 
 // The id is a hash of the script, so submitting a script twice creates one job.
 std::string job_id_for_script(std::string_view script) {
-  char text[24];
-  (void)std::snprintf(text, sizeof(text), "job-%016llx",
-                      static_cast<unsigned long long>(hash64(script)));
-  return text;
+  return str_format("job-{:016x}", hash64(script));
 }
 
 // The oldest protocol of pickle is text. It ends with the opcode ".", which no SQL does.

@@ -45,11 +45,7 @@ constexpr std::array<ConsistencyName, 4> kConsistencies = {{
 constexpr uint64_t kDurationMillisMax = 100ull * 366 * 86'400'000;
 
 std::string join_names(std::initializer_list<std::string_view> names) {
-  std::string text;
-  for (const std::string_view name : names) {
-    text.append(text.empty() ? "" : ", ").append(name);
-  }
-  return text.empty() ? "none" : text;
+  return names.size() == 0 ? "none" : join(names, ", ");
 }
 
 // The maximum number of field names and values in a JSON body. It is enough for the largest batch

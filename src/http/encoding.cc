@@ -10,6 +10,7 @@
 
 #include "base/assert.h"
 #include "base/format.h"
+#include "base/text.h"
 
 namespace quorate::http {
 namespace {
@@ -22,14 +23,6 @@ constexpr size_t kPiecesPerStep = 16;
 // bytes but still costs work, so the size limit alone would not bound the work.
 constexpr size_t kFramesMax = 1'000;
 
-std::string_view trimmed(std::string_view text) {
-  const size_t begin = text.find_first_not_of(" \t");
-  if (begin == std::string_view::npos) {
-    return {};
-  }
-  return text.substr(begin, text.find_last_not_of(" \t") - begin + 1);
-}
-
 bool equals_ignoring_case(std::string_view text, std::string_view lower) {
   return std::equal(text.begin(), text.end(), lower.begin(), lower.end(), [](char a, char b) {
     return (a >= 'A' && a <= 'Z' ? static_cast<char>(a - 'A' + 'a') : a) == b;
@@ -40,7 +33,7 @@ bool equals_ignoring_case(std::string_view text, std::string_view lower) {
 // missing or invalid.
 int parse_quality(std::string_view parameters) {
   constexpr int kWeightMax = 1'000;
-  std::string_view text = trimmed(parameters);
+  std::string_view text = trim(parameters);
   if (!text.starts_with("q=") && !text.starts_with("Q=")) {
     return kWeightMax;
   }
@@ -147,7 +140,7 @@ ContentEncoding negotiate_encoding(std::string_view accept_encoding) {
     const size_t comma = accept_encoding.find(',');
     const std::string_view entry = accept_encoding.substr(0, comma);
     const size_t semicolon = entry.find(';');
-    const std::string_view name = trimmed(entry.substr(0, semicolon));
+    const std::string_view name = trim(entry.substr(0, semicolon));
     const int weight = semicolon == std::string_view::npos
                            ? parse_quality({})
                            : parse_quality(entry.substr(semicolon + 1));

@@ -6,7 +6,6 @@
 namespace quorate::http {
 
 void append_json_text(std::string_view text, std::string& out) {
-  static constexpr char kHex[] = "0123456789abcdef";
   out += '"';
   for (size_t at = 0; at < text.size(); ++at) {
     // Copies everything up to the next escape at once, because a value may have megabytes.
@@ -25,8 +24,8 @@ void append_json_text(std::string_view text, std::string& out) {
       case '\t': out += "\\t"; break;
       default:
         out += "\\u00";
-        out += kHex[static_cast<unsigned char>(c) >> 4];
-        out += kHex[static_cast<unsigned char>(c) & 15];
+        out += hex_digit(static_cast<unsigned char>(c) >> 4);
+        out += hex_digit(static_cast<unsigned char>(c));
     }
   }
   out += '"';

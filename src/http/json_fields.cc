@@ -232,10 +232,7 @@ Status JsonFieldSource::finish() {
       std::string_view name = view_of(field.key());
       name.remove_suffix(name.ends_with(kBase64Suffix) ? kBase64Suffix.size() : 0);
       if (!std::ranges::contains(known_fields_, name)) {
-        std::string known_names;
-        for (const std::string_view known_name : known_fields_) {
-          known_names.append(known_names.empty() ? "" : ", ").append(known_name);
-        }
+        const std::string known_names = join(known_fields_, ", ");
         return invalid_argument_error(str_format("unknown field '{}'; known here: {}",
                                                  view_of(field.key()),
                                                  known_names.empty() ? "none" : known_names));

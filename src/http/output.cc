@@ -4,6 +4,7 @@
 #include <boost/beast/http/status.hpp>
 
 #include "base/assert.h"
+#include "base/text.h"
 #include "http/connection.h"
 #include "http/encoding.h"
 #include "http/shared.h"
@@ -167,10 +168,9 @@ void Connection::append_chunk(std::string_view bytes) {
     output().add(std::string(bytes));
     return;
   }
-  static constexpr char kHex[] = "0123456789abcdef";
   std::string size;
   for (size_t n = bytes.size(); n > 0; n >>= 4) {
-    size.insert(size.begin(), kHex[n & 15]);
+    size.insert(size.begin(), hex_digit(n));
   }
   output().add(std::move(size.append("\r\n").append(bytes).append("\r\n")));
 }

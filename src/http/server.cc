@@ -6,6 +6,7 @@
 #include <ctime>
 #include <utility>
 
+#include "base/time.h"
 #include "http/connection.h"
 #include "http/shared.h"
 #include "http/socket_exchange.h"
@@ -15,12 +16,7 @@ namespace quorate::http {
 namespace {
 
 std::string http_date(Stamp wall) {
-  const auto seconds = static_cast<time_t>(wall.millis() / 1000);
-  tm utc{};
-  gmtime_r(&seconds, &utc);
-  char text[40];
-  const size_t size = strftime(text, sizeof text, "%a, %d %b %Y %H:%M:%S GMT", &utc);
-  return std::string(text, size);
+  return format_utc(wall.millis() / 1'000, "%a, %d %b %Y %T GMT");
 }
 
 // Returns the label `kind` of a route's metrics.

@@ -5,6 +5,7 @@
 
 #include "base/caller.h"
 #include "base/format.h"
+#include "base/text.h"
 
 namespace quorate::meta {
 namespace {
@@ -64,12 +65,6 @@ Result<Grant> parse_grant(std::string_view text, const std::string& scope) {
   return grant;
 }
 
-std::string known_services() {
-  std::string names;
-  for (const std::string_view name : verb::kClientServices) {
-    names.append(names.empty() ? "" : ", ").append(name);
-  }
-  return names;
-}
+std::string known_services() { return join(verb::kClientServices, ", "); }
 
 }  // namespace quorate::meta

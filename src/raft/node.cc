@@ -7,6 +7,7 @@
 
 #include "base/format.h"
 #include "base/shrink.h"
+#include "base/text.h"
 #include "raft/core.h"
 #include "raft/ready.h"
 
@@ -31,14 +32,7 @@ std::string to_text(StrongInteger<Tag, Rep> value) {
 }
 
 std::string join_node_ids(const std::vector<NodeId>& nodes) {
-  std::string out;
-  for (const NodeId node : nodes) {
-    if (!out.empty()) {
-      out += " ";
-    }
-    out += to_text(node);
-  }
-  return out;
+  return join(nodes, " ", [](const NodeId node) { return to_text(node); });
 }
 
 std::string render(const Config& config) {

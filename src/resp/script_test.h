@@ -19,9 +19,9 @@
 //   gate answers              completes the deferred checks
 #pragma once
 
-#include <cstdio>
 #include <string>
 
+#include "base/text.h"
 #include "resp/harness_test.h"
 #include "testing/transcript.h"
 
@@ -37,9 +37,7 @@ inline std::string shown(std::string_view bytes) {
     } else if (byte == '\n') {
       text += "\n";
     } else if (byte < 0x20 || byte >= 0x7f) {
-      char hex[8];
-      std::snprintf(hex, sizeof(hex), "\\x%02x", byte);
-      text += hex;
+      text += "\\x" + hex(bytes.substr(at, 1));
     } else {
       text += bytes[at];
     }

@@ -2,8 +2,6 @@
 #include "server/admin.h"
 
 #include <algorithm>
-#include <cinttypes>
-#include <cstdio>
 #include <iterator>
 #include <memory>
 #include <set>
@@ -256,11 +254,10 @@ void NodeAdmin::record_backup() {
 
 std::string NodeAdmin::cluster_id() const {
   const meta::ClusterMap* const cluster_map = map();
-  char text[17] = {};
-  if (cluster_map != nullptr) {
-    std::snprintf(text, sizeof(text), "%016" PRIx64, cluster_map->settings.cluster_nonce);
+  if (cluster_map == nullptr) {
+    return {};
   }
-  return text;
+  return str_format("{:016x}", cluster_map->settings.cluster_nonce);
 }
 
 NodeId NodeAdmin::leader_of(GroupId group) const {

@@ -6,6 +6,8 @@
 #include <ctime>
 
 #include "base/format.h"
+#include "base/text.h"
+#include "base/time.h"
 
 namespace quorate::server {
 namespace {
@@ -25,14 +27,8 @@ bool is_bare_word(std::string_view value) {
 }  // namespace
 
 std::string format_timestamp(Stamp wall) {
-  const auto seconds = static_cast<time_t>(wall.micros() / 1'000'000);
-  tm parts{};
-  gmtime_r(&seconds, &parts);
-  char date[32];
-  const size_t size = strftime(date, sizeof date, "%Y-%m-%dT%H:%M:%S.", &parts);
-  std::string micros = std::to_string(wall.micros() % 1'000'000);
-  micros.insert(0, 6 - micros.size(), '0');
-  return str_format("{}{}Z", std::string(date, size), micros);
+  return str_format("{}.{:06}Z", format_utc(wall.micros() / 1'000'000, "%FT%T"),
+                    wall.micros() % 1'000'000);
 }
 
 void LogField::append(std::string& line) const {
@@ -41,7 +37,6 @@ void LogField::append(std::string& line) const {
     line += value_;
     return;
   }
-  static constexpr char kHex[] = "0123456789abcdef";
   line += '"';
   for (const char c : value_) {
     if (c == '"' || c == '\\') {
@@ -49,7 +44,7 @@ void LogField::append(std::string& line) const {
     } else if (c == '\n') {
       line += "\\n";
     } else if (static_cast<unsigned char>(c) < ' ' || c == 0x7f) {
-      line.append({'\\', 'x', kHex[static_cast<unsigned char>(c) >> 4], kHex[c & 15]});
+      line.append({'\\', 'x', hex_digit(c >> 4), hex_digit(c)});
     } else {
       line += c;
     }

@@ -5,6 +5,8 @@
 #include <charconv>
 #include <cstdint>
 
+#include "base/text.h"
+
 namespace quorate::state {
 namespace {
 
@@ -71,17 +73,6 @@ bool read_exponent(std::string_view text, char letter, int& exponent) {
          exponent <= kExponentMax;
 }
 
-int hex_digit_value(char c) {
-  const char lower = static_cast<char>(c | 0x20);
-  if (is_digit(c)) {
-    return c - '0';
-  }
-  if (lower >= 'a' && lower <= 'f') {
-    return lower - 'a' + 10;
-  }
-  return -1;
-}
-
 // Parses a hexadecimal number without its "0x", such as "1F", "1.8p3" or ".8", into units of
 // 10^-17. The digits must fit in 64 bits. A remainder below one unit is truncated.
 bool read_hex(std::string_view text, Uint128& units) {
@@ -90,13 +81,12 @@ bool read_hex(std::string_view text, Uint128& units) {
   bool has_digits = false;
   bool point_seen = false;
   size_t at = 0;
-  for (; at < text.size() && (hex_digit_value(text[at]) >= 0 || (text[at] == '.' && !point_seen));
-       ++at) {
+  for (; at < text.size() && (hex_value(text[at]) >= 0 || (text[at] == '.' && !point_seen)); ++at) {
     if (text[at] == '.') {
       point_seen = true;
       continue;
     }
-    units = units * 16 + static_cast<Uint128>(hex_digit_value(text[at]));
+    units = units * 16 + static_cast<Uint128>(hex_value(text[at]));
     if (point_seen) {
       exponent -= 4;
     }

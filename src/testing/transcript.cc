@@ -17,6 +17,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/text.h"
 #include "testing/tree.h"
 
 namespace quorate::testing {
@@ -30,13 +31,6 @@ bool is_blank(char c) { return c == ' ' || c == '\t'; }
 
 bool is_key_char(char c) {
   return std::isalnum(static_cast<unsigned char>(c)) != 0 || c == '_' || c == '-' || c == '.';
-}
-
-int hex_digit(char c) {
-  if (c >= '0' && c <= '9') return c - '0';
-  if (c >= 'a' && c <= 'f') return c - 'a' + 10;
-  if (c >= 'A' && c <= 'F') return c - 'A' + 10;
-  fail("\\x needs two hexadecimal digits");
 }
 
 class LineTokenizer {
@@ -99,7 +93,10 @@ class LineTokenizer {
       default: fail(std::string("no such escape: \\") + text_[position_]);
     }
     if (position_ + 2 >= text_.size()) fail("\\x needs two hexadecimal digits");
-    const int value = hex_digit(text_[position_ + 1]) * 16 + hex_digit(text_[position_ + 2]);
+    const int high = hex_value(text_[position_ + 1]);
+    const int low = hex_value(text_[position_ + 2]);
+    if (high < 0 || low < 0) fail("\\x needs two hexadecimal digits");
+    const int value = high * 16 + low;
     position_ += 2;
     return static_cast<char>(value);
   }
@@ -284,9 +281,7 @@ std::vector<std::string> split_lines(std::string_view text) {
   std::vector<std::string> lines;
   while (!text.empty()) {
     const size_t end = text.find('\n');
-    std::string_view line = text.substr(0, end);
-    const size_t last = line.find_last_not_of(" \t\r");
-    lines.emplace_back(line.substr(0, last == std::string_view::npos ? 0 : last + 1));
+    lines.emplace_back(trim_end(text.substr(0, end)));
     text.remove_prefix(end == std::string_view::npos ? text.size() : end + 1);
   }
   return lines;

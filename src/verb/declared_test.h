@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "base/prng.h"
+#include "base/text.h"
 #include "state/machine.h"
 #include "verb/bytes.h"
 
@@ -79,16 +80,6 @@ void expect_all_fields() {
 }
 
 // ---- bytes --------------------------------------------------------------------------------------
-
-inline std::string hex(std::string_view bytes) {
-  std::string text;
-  for (const char byte : bytes) {
-    constexpr char kDigits[] = "0123456789abcdef";
-    text += kDigits[static_cast<uint8_t>(byte) >> 4];
-    text += kDigits[static_cast<uint8_t>(byte) & 15];
-  }
-  return text;
-}
 
 // Returns random bytes, biased toward small values so that they decode more often.
 inline std::string noise(Prng& prng) {

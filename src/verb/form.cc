@@ -2,6 +2,7 @@
 #include "verb/form.h"
 
 #include "base/format.h"
+#include "base/text.h"
 
 namespace quorate::verb {
 
@@ -133,10 +134,7 @@ std::optional<size_t> RequestFieldReader::parse_choice(const Field& field, std::
       return at;
     }
   }
-  std::string choices_text;
-  for (const std::string_view choice : field.choices) {
-    choices_text.append(choices_text.empty() ? "" : ", ").append(choice);
-  }
+  const std::string choices_text = join(field.choices, ", ");
   source_.record_error(Status(Code::kInvalidArgument,
                               str_format("'{}' must be one of {}", field.name, choices_text)));
   return std::nullopt;

@@ -14,6 +14,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/text.h"
 #include "verb/declared_test.h"
 
 namespace quorate::verb {

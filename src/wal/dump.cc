@@ -6,6 +6,7 @@
 #include <fstream>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "wal/segments.h"
 #include "wal/snapshot_store.h"
 
@@ -44,14 +45,9 @@ class IfstreamFile final : public env::File {
   std::ifstream in_;
 };
 
-std::string hex(std::string_view bytes) {
-  constexpr std::string_view kDigits = "0123456789abcdef";
-  std::string out;
-  for (const char byte : bytes.substr(0, kPayloadShownBytes)) {
-    out += kDigits[static_cast<uint8_t>(byte) >> 4];
-    out += kDigits[static_cast<uint8_t>(byte) & 15];
-  }
-  return out + (bytes.size() > kPayloadShownBytes ? "..." : "");
+std::string payload_prefix(std::string_view bytes) {
+  return hex(bytes.substr(0, kPayloadShownBytes)) +
+         (bytes.size() > kPayloadShownBytes ? "..." : "");
 }
 
 // One output record: a line of text ("word key=value ...") or a JSON object.
@@ -214,7 +210,7 @@ class SegmentDumper {
         .signed_number("stamp", record.timestamp.micros())
         .number("bytes", record.bytes);
     if (options_.payloads) {
-      out.text_field("payload", hex(items.payload(record)));
+      out.text_field("payload", payload_prefix(items.payload(record)));
     }
     if (!items.is_payload_intact(record)) {
       report_damage(out, "its payload");

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 
 namespace quorate::wal {
 namespace {
@@ -50,11 +51,7 @@ std::string spare_name(uint32_t number) {
 
 }  // namespace
 
-std::string segment_name(uint32_t number) {
-  char digits[16];
-  std::snprintf(digits, sizeof(digits), "%010u", number);
-  return std::string(kSegmentPrefix) + digits;
-}
+std::string segment_name(uint32_t number) { return str_format("{}{:010}", kSegmentPrefix, number); }
 
 uint32_t segment_number(const std::string& name) { return parse_file_number(name, kSegmentPrefix); }
 

@@ -27,8 +27,10 @@ BANNED_HEADERS = {
 }
 # KeyedHash reads its secret from the kernel. The simulator's runs are repeatable all the same,
 # which shows that nothing depends on the secret. XXH3 gives the same hash on every machine.
-# So does CRC32C, with or without the instruction that the kernel reports.
+# So does CRC32C, with or without the instruction that the kernel reports. format_utc() reads
+# neither a clock nor the time zone.
 ALLOWED_INCLUDES = {
+    ("src/base/time.cc", "ctime"),
     ("src/base/hash.cc", "unistd.h"),
     ("src/redis/plain/strings.cc", "xxhash.h"),
     ("src/base/crc.cc", "arm_acle.h"),

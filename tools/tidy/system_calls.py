@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Rejects new copies of the mechanisms in programs/system, of the parsers in base/parse.h, and of
-the source of tokens."""
+"""Rejects new copies of the mechanisms in programs/system, of the parsers and text functions in
+base, and of the source of tokens."""
 
 import re
 
@@ -28,6 +28,9 @@ RULES = [
         "parse_size()",
         ("src/base/parse.cc", "src/resp/commands/administration.cc"),
     ),
+    (r"\bstd::(v?format(_to(_n)?)?|print(ln)?)\(", "str_format()", ("src/base/format.",)),
+    (r"\b(strftime|gmtime(_r)?|put_time)\(", "format_utc()", ("src/base/time.cc",)),
+    (r'(?i)"0123456789abcdef"[;[]', "hex() or hex_digit()", ("src/base/text.h",)),
     (r'\{"ms", \d', "parse_duration()", ("src/base/parse.cc",)),
     (r"\b(address|node|host)\w*\.rfind\(':'\)", "parse_address()", ("src/base/parse.cc",)),
     (

@@ -4,11 +4,11 @@
 #include <boost/json/array.hpp>
 #include <boost/json/object.hpp>
 #include <boost/json/serialize.hpp>
-#include <ctime>
 
 #include "base/caller.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "base/time.h"
 #include "meta/grant_parser.h"
 #include "programs/cli/commands.h"
 #include "programs/cli/requests.h"
@@ -48,11 +48,11 @@ Result<json::object> grant_to_json(std::string_view text, const std::string& sco
 Result<json::array> grants_of(const Arguments& arguments) {
   json::array grants;
   const std::string scope = arguments.value("--keyspace").value_or("");
-  const std::vector<std::string> denied = split_comma_list(arguments.value("--deny").value_or(""));
+  const std::vector<std::string> denied = split_list(arguments.value("--deny").value_or(""));
   if (!denied.empty() && !arguments.has("--grant")) {
     return Status(Code::kInvalidArgument, "--deny needs --grant");
   }
-  for (const std::string& text : split_comma_list(arguments.value("--grant").value_or(""))) {
+  for (const std::string& text : split_list(arguments.value("--grant").value_or(""))) {
     Result<json::object> grant = grant_to_json(text, scope);
     RETURN_IF_ERROR(grant);
     if (!denied.empty()) {
@@ -64,13 +64,9 @@ Result<json::array> grants_of(const Arguments& arguments) {
 }
 
 std::string format_grant(const json::object& grant) {
-  std::string out;
-  for (const json::value& right : get_list(grant, "rights")) {
-    if (!out.empty()) {
-      out += "+";
-    }
-    out += right.is_string() ? std::string(right.get_string()) : json::serialize(right);
-  }
+  const std::string out = join(get_list(grant, "rights"), "+", [](const json::value& right) {
+    return right.is_string() ? std::string(right.get_string()) : json::serialize(right);
+  });
   const std::string service = get_bytes(grant, "service");
   const std::string scope = get_bytes(grant, "scope");
   const std::string prefix = get_bytes(grant, "prefix");
@@ -96,14 +92,6 @@ ExitCode print_result(CommandContext& context, const Result<HttpResponse>& respo
   }
   context.print(context.json() ? response->body : success_text + "\n");
   return ExitCode::kDone;
-}
-
-std::string format_time(uint64_t millis) {
-  const auto seconds = static_cast<std::time_t>(millis / 1'000);
-  std::tm utc{};
-  char text[32];
-  ::gmtime_r(&seconds, &utc);
-  return {text, std::strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%SZ", &utc)};
 }
 
 Result<json::array> fetch_principals(CommandContext& context, std::string_view kind) {
@@ -138,7 +126,7 @@ ExitCode list_principals(CommandContext& context, std::string_view kind) {
     const json::object& object = principal.as_object();
     std::string line = std::string(object.at("name").as_string());
     if (const uint64_t expires_at_ms = get_number(object, "expires_at_ms"); expires_at_ms != 0) {
-      line += "  until " + format_time(expires_at_ms);
+      line += "  until " + format_utc(static_cast<int64_t>(expires_at_ms / 1'000));
     }
     for (const json::value& grant : object.at("grants").as_array()) {
       line += "\n    " + format_grant(grant.as_object());

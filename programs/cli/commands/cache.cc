@@ -123,9 +123,7 @@ ExitCode put(CommandContext& context) {
     return context.usage_error("a key must not be empty");
   }
   if (key[0] >= 'a' && key[0] <= 'z') {  // otherwise a key such as "load" would select that route
-    char encoded[4];
-    std::snprintf(encoded, sizeof(encoded), "%%%02X", static_cast<unsigned char>(key[0]));
-    key.replace(0, 1, encoded);
+    key.replace(0, 1, str_format("%{:02X}", int{key[0]}));
   }
   UrlBuilder url(str_format("/v1/caches/{}/{}", percent_encode(words[0]), key));
   url.add_flag(context.arguments(), "--ttl", "ttl");

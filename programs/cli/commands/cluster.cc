@@ -5,7 +5,6 @@
 #include <boost/json/object.hpp>
 #include <boost/json/serialize.hpp>
 #include <charconv>
-#include <ctime>
 #include <map>
 #include <sstream>
 
@@ -62,13 +61,9 @@ std::string unquoted_text(const json::value& value) {
 }
 
 std::string format_numbers(const json::object& object, std::string_view name) {
-  std::string text;
-  for (const json::value& element : get_list(object, name)) {
-    if (!text.empty()) {
-      text += ",";
-    }
-    text += json::serialize(element);
-  }
+  const std::string text = join(get_list(object, name), ",", [](const json::value& element) {
+    return json::serialize(element);
+  });
   return text.empty() ? "-" : text;
 }
 
@@ -309,16 +304,6 @@ ExitCode show_cluster_status(CommandContext& context) {
     context.print(context.arguments().has("--groups") ? "\n" + groups_table(context, status) : "");
   }
   return all_groups_have_leaders(status) ? ExitCode::kDone : ExitCode::kUnavailable;
-}
-
-// Formats a timestamp in local time, so that users can compare it with their clock or with the web
-// console.
-std::string format_local_time(uint64_t millis) {
-  const auto seconds = static_cast<time_t>(millis / 1'000);
-  tm parts{};
-  ::localtime_r(&seconds, &parts);
-  char text[32];
-  return {text, std::strftime(text, sizeof(text), "%Y-%m-%d %H:%M:%S", &parts)};
 }
 
 // Prints the newest event last, as in a log.

@@ -136,7 +136,7 @@ ExitCode create(CommandContext& context) {
   }
   if (const auto text = arguments.value("--group")) {
     json::array& groups = body["groups"].emplace_array();
-    for (const std::string& word : split_comma_list(*text)) {
+    for (const std::string& word : split_list(*text)) {
       const Result<uint64_t> group = parse_unsigned_flag(word, "--group");
       if (!group.ok()) {
         return context.usage_error(group.status().message());

@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "programs/cli/commands.h"
 #include "programs/cli/commands/kv.h"
 #include "programs/cli/external_program.h"
@@ -469,14 +470,8 @@ std::string distance_to_clock(const ReceivedJob& job, Stamp time, std::string_vi
 }
 
 std::string format_list(const std::vector<uint64_t>& numbers, std::string_view unit = {}) {
-  std::string text;
-  for (const uint64_t number : numbers) {
-    if (!text.empty()) {
-      text += ", ";
-    }
-    text += to_string(number) + std::string(unit);
-  }
-  return text;
+  return join(numbers, ", ",
+              [&](const uint64_t number) { return to_string(number) + std::string(unit); });
 }
 
 // Escapes a text for the terminal, but keeps its line breaks, because the error message for a

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
 #include "programs/cli/verb_call.h"
@@ -286,14 +287,8 @@ std::string describe_output(std::string_view output) {
 }
 
 std::vector<std::string> lines_of(std::string_view text) {
-  std::vector<std::string> lines;
-  while (!text.empty()) {
-    const size_t end = std::min(text.find('\n'), text.size());
-    if (const std::string_view line = text.substr(0, end); !line.empty() && line[0] != '#') {
-      lines.emplace_back(line);
-    }
-    text.remove_prefix(std::min(end + 1, text.size()));
-  }
+  std::vector<std::string> lines = split_list(text, '\n');
+  std::erase_if(lines, [](const std::string& line) { return line.starts_with('#'); });
   return lines;
 }
 
@@ -328,7 +323,7 @@ ExitCode run_submit(CommandContext& context) {
   const Arguments& arguments = context.arguments();
   std::vector<std::string> labels;
   if (arguments.has("--labels")) {
-    labels = split_comma_list(*arguments.value("--labels"));
+    labels = split_list(*arguments.value("--labels"));
   }
   task::Submit submit = {.run = arguments.words[0]};
   task::Submit::Task task_defaults = {.labels = {labels.begin(), labels.end()}};
@@ -486,13 +481,7 @@ namespace task = service::task;
 namespace {
 
 std::vector<std::string> row_of_worker(const task::WorkerView& worker) {
-  std::string labels;
-  for (const std::string_view label : worker.labels) {
-    if (!labels.empty()) {
-      labels += ",";
-    }
-    labels += escape_for_terminal(label);
-  }
+  const std::string labels = join(worker.labels, ",", escape_for_terminal);
   const char* const load = worker.running == 0 ? "idle" : "busy";
   return {escape_for_terminal(worker.name),
           escape_for_terminal(worker.pool),

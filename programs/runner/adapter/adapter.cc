@@ -63,12 +63,6 @@ bool is_one_of(std::string_view word, std::span<const std::string_view> words) {
   return std::ranges::contains(words, word);
 }
 
-std::string_view trimmed(std::string_view text) {
-  constexpr std::string_view kSpaces = " \t\r\n";
-  text.remove_prefix(std::min(text.find_first_not_of(kSpaces), text.size()));
-  return text.substr(0, text.find_last_not_of(kSpaces) + 1);
-}
-
 std::string relative_to(const std::string& folder, const std::string& path) {
   return std::filesystem::path(path).lexically_proximate(folder).string();
 }

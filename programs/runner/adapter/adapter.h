@@ -115,7 +115,6 @@ std::unique_ptr<ReportReader> make_reader_for(ReportReader::Options options) {
 [[nodiscard]] std::vector<std::string> concat(std::vector<std::string> words,
                                               const std::vector<std::string>& extra_args);
 [[nodiscard]] bool is_one_of(std::string_view word, std::span<const std::string_view> words);
-[[nodiscard]] std::string_view trimmed(std::string_view text);
 // Returns `path` relative to `folder`.
 [[nodiscard]] std::string relative_to(const std::string& folder, const std::string& path);
 

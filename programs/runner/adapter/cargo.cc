@@ -196,7 +196,7 @@ class CargoReader final : public ReportReader {
   // If `line` announces the next test program, returns the prefix for the names of its tests: the
   // program's main source file, or "Doc-tests CRATE". Returns "" for any other line.
   [[nodiscard]] std::string parse_group_header(const std::string& line) const {
-    const std::string_view text = trimmed(line);
+    const std::string_view text = trim(line);
     if (line.starts_with("   " + std::string(kDocTests))) {
       return std::string(text);
     }
@@ -230,7 +230,7 @@ class CargoReader final : public ReportReader {
           line.substr(5, line.size() - std::string_view("----  stdout ----").size());
     } else if (program.in_output_section) {
       if (line.starts_with("    ")) {
-        program.listed_failures.emplace_back(trimmed(line));
+        program.listed_failures.emplace_back(trim(line));
       }
       if (const auto found = program.cases.find(program.current_case);
           found != program.cases.end()) {

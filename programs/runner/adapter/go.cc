@@ -4,6 +4,7 @@
 #include <map>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/fields.h"
 #include "programs/runner/output.h"
@@ -150,7 +151,7 @@ Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
 // "name_test.go:12: text", which t.Error and t.Skip write, and "panic: text".
 void extract_go_failure(AttemptReport& report) {
   for (const std::string& each : split_lines(report.output)) {
-    const std::string_view line = trimmed(each);
+    const std::string_view line = trim(each);
     const size_t suffix_pos = line.find(".go:");
     const size_t end =
         suffix_pos == std::string_view::npos ? suffix_pos : line.find(": ", suffix_pos);

@@ -81,17 +81,7 @@ constexpr std::string_view kVitestErrorPrefix = "quorate-error ";
 // Encodes the source of a JavaScript module as a data: URL. Vitest can load the module from the
 // command line that way, so no extra file has to be sent to workers.
 std::string to_data_url(std::string_view text) {
-  constexpr std::string_view kDigits = "0123456789ABCDEF";
-  std::string url = "data:text/javascript,";
-  for (const char c : text) {
-    const auto byte = static_cast<unsigned char>(c);
-    if (std::isalnum(byte) != 0) {
-      url += c;
-    } else {
-      url += std::string{'%', kDigits[byte / 16], kDigits[byte % 16]};
-    }
-  }
-  return url;
+  return "data:text/javascript," + percent_encode(text);
 }
 
 std::vector<std::string> filter_absolute_paths(std::vector<std::string> lines) {

@@ -142,7 +142,7 @@ class JunitReader final : public ReportReader {
         report.message = message.substr(0, message.find('\n'));
       }
       if (is_verdict || tag == "system-out" || tag == "system-err") {
-        output.add(std::string(trimmed(child.data())) + "\n");
+        output.add(std::string(trim(child.data())) + "\n");
       }
     }
     report.output = output.text();

@@ -53,16 +53,16 @@ std::optional<TapPoint> parse_test_point(std::string_view text) {
   }
   TapPoint point;
   point.report.outcome = is_ok ? Outcome::kPassed : Outcome::kFailed;
-  text = trimmed(text.substr(text.find("ok") + 2));
+  text = trim(text.substr(text.find("ok") + 2));
   if (const std::string_view first = text.substr(0, text.find(' '));
       parse_whole_number(first, point.number)) {
-    text = trimmed(text.substr(first.size()));
+    text = trim(text.substr(first.size()));
   }
-  text = trimmed(text.substr(starts_with_word(text, "-") ? 1 : 0));
+  text = trim(text.substr(starts_with_word(text, "-") ? 1 : 0));
   for (size_t at = 0; at < text.size(); ++at) {
     std::string_view rest = "";
     if (text[at] == '#') {
-      rest = trimmed(text.substr(at + 1));
+      rest = trim(text.substr(at + 1));
     }
     const std::string directive = lower_case(rest.substr(0, 4));
     if (directive == "skip" || starts_with_word(lower_case(rest.substr(0, 5)), "todo")) {
@@ -74,7 +74,7 @@ std::optional<TapPoint> parse_test_point(std::string_view text) {
       } else {
         point.report.outcome = Outcome::kExpectedFailure;
       }
-      point.report.message = trimmed(rest.substr(std::min(rest.find(' '), rest.size())));
+      point.report.message = trim(rest.substr(std::min(rest.find(' '), rest.size())));
       break;
     }
     const std::string_view two_chars = text.substr(at, 2);
@@ -83,7 +83,7 @@ std::optional<TapPoint> parse_test_point(std::string_view text) {
     }
     point.name += text[at];
   }
-  point.name = trimmed(point.name);
+  point.name = trim(point.name);
   return point;
 }
 
@@ -92,7 +92,7 @@ class TapReader final : public ReportReader {
   using ReportReader::ReportReader;
 
   bool parse_line(std::string_view line, Instant now) override {
-    const std::string_view text = trimmed(line);
+    const std::string_view text = trim(line);
     const size_t indent = text.empty() ? 0 : line.find_first_not_of(' ');
     last_result_at_ = last_result_at_.value_or(now);
     if (yaml_indent_ && !text.empty() && indent < *yaml_indent_) {
@@ -113,7 +113,7 @@ class TapReader final : public ReportReader {
         error_ = "the output has two TAP plan lines (1..N)";
       }
       plan = std::strtoull(std::string(text.substr(3)).c_str(), nullptr, 10);
-      skip_reason_ = trimmed(line.substr(std::min(line.find('#'), line.size() - 1) + 1));
+      skip_reason_ = trim(line.substr(std::min(line.find('#'), line.size() - 1) + 1));
       return false;
     }
     diagnostics_.add(std::string(line) + "\n");

@@ -27,7 +27,6 @@ std::string sanitize_utf8(std::string_view text) {
 }  // namespace
 
 std::string json_string(std::string_view text) {
-  constexpr std::string_view kHex = "0123456789abcdef";
   std::string quoted = "\"";
   for (const char c : sanitize_utf8(text)) {
     const auto byte = static_cast<uint8_t>(c);
@@ -37,7 +36,7 @@ std::string json_string(std::string_view text) {
     } else if (c == '\n') {
       quoted += "\\n";
     } else if (byte < 0x20) {
-      quoted.append("\\u00").append(1, kHex[byte / 16]).append(1, kHex[byte % 16]);
+      quoted += str_format("\\u{:04x}", byte);
     } else {
       quoted += c;
     }

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "programs/runner/plan/words.h"
 
 namespace quorate::runner {
@@ -173,14 +174,6 @@ constexpr size_t kMessageBytesMax = 300;
 // Keywords that identify a failed assertion in test output, as in "file.cc:12: Failure".
 constexpr std::array<std::string_view, 5> kFailureKeywords = {"Failure", "FAILED:", "Assertion ",
                                                               "ERROR:", "error:"};
-
-std::string_view trim(std::string_view text) {
-  const size_t begin = text.find_first_not_of(" \t\r");
-  if (begin == std::string_view::npos) {
-    return {};
-  }
-  return text.substr(begin, text.find_last_not_of(" \t\r") - begin + 1);
-}
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 

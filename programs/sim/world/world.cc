@@ -9,11 +9,7 @@
 namespace quorate::sim {
 
 std::string format_sim_time(Duration duration) {
-  char text[48];
-  std::snprintf(text, sizeof text, "%lld.%06llds",
-                static_cast<long long>(duration.micros() / 1'000'000),
-                static_cast<long long>(duration.micros() % 1'000'000));
-  return text;
+  return str_format("{}.{:06}s", duration.micros() / 1'000'000, duration.micros() % 1'000'000);
 }
 
 World::World(uint64_t seed)

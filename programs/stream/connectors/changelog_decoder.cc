@@ -2,10 +2,10 @@
 #include "programs/stream/connectors/changelog_decoder.h"
 
 #include <algorithm>
-#include <ctime>
 
 #include "base/format.h"
 #include "base/text.h"
+#include "base/time.h"
 #include "programs/stream/connectors/json.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
@@ -45,12 +45,7 @@ std::string json_time(int64_t millis, const std::string& format) {
     }
     return std::to_string(millis) + (format == "us" ? "000" : "");
   }
-  const std::time_t seconds = millis / 1'000;
-  std::tm parts = {};
-  char text[64] = {};
-  (void)::gmtime_r(&seconds, &parts);
-  (void)std::strftime(text, sizeof(text), "%Y-%m-%d %H:%M:%S", &parts);
-  return json_string(text + fraction);
+  return json_string(format_utc(millis / 1'000, "%F %T") + fraction);
 }
 
 Status invalid_change_error(const std::string& reason) {

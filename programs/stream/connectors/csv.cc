@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "programs/stream/connectors/names.h"
 
 namespace quorate::stream {
@@ -35,13 +36,7 @@ Result<CsvColumnMap> csv_columns(const kernel::ConnectorTable& table, std::strin
   for (const kernel::ColumnSpec& column : table.columns) {
     const size_t found = find_name(column.name, names).index;
     if (found == ColumnMatch::kNone) {
-      std::string header_names;
-      for (const std::string& name : names) {
-        if (!header_names.empty()) {
-          header_names += ", ";
-        }
-        header_names += name;
-      }
+      const std::string header_names = join(names, ", ");
       return Status(Code::kInvalidArgument,
                     str_format("table {}: the CSV header has no column {}, only {}", table.name,
                                column.name, header_names));

@@ -247,8 +247,7 @@ bool JsonFieldCompleter::split(std::string_view object, std::vector<Member>& fie
     const char* const begin = cursor_;
     const bool is_valid = skip_value();
     const std::string_view value(begin, cursor_);
-    fields.push_back(
-        {std::string(unquoted(name)), value.substr(0, value.find_last_not_of(" \t\r\n") + 1)});
+    fields.push_back({std::string(unquoted(name)), trim_end(value)});
     return is_valid && !value.empty();
   };
   if (peek() == '{' && for_each_field(add) && peek() == '\0' && cursor_ == end_) {
@@ -281,7 +280,7 @@ bool JsonFieldCompleter::read_value_losslessly(const JsonShape& shape) {
     return false;
   }
   std::string_view value(begin, cursor_);
-  value = value.substr(0, value.find_last_not_of(" \t\r\n") + 1);
+  value = trim_end(value);
   if (type_error_.ok()) {
     type_error_ = check_lossless_cast(value, shape);
   }

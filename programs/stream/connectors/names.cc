@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/format.h"
 #include "base/text.h"
 
 namespace quorate::stream {
@@ -29,11 +30,10 @@ ColumnMatch find_name(std::string_view name, const std::vector<std::string>& nam
 }
 
 std::string json_string(std::string_view text) {
-  constexpr std::string_view kDigits = "0123456789abcdef";
   std::string result = "\"";
   for (const char c : text) {
     if (static_cast<unsigned char>(c) < ' ') {
-      result += {'\\', 'u', '0', '0', kDigits[c >> 4], kDigits[c & 15]};
+      result += str_format("\\u{:04x}", int{c});
     } else {
       result.append(c == '"' || c == '\\' ? 1 : 0, '\\') += c;
     }
@@ -62,13 +62,12 @@ std::string escape_if_binary(std::string_view bytes) {
 }
 
 std::string escape_as_blob(std::string_view bytes) {
-  constexpr std::string_view kDigits = "0123456789ABCDEF";
   std::string text;
   for (const unsigned char byte : bytes) {
     if (byte >= ' ' && byte <= '~' && byte != '\\') {
       text += static_cast<char>(byte);
     } else {
-      text += {'\\', 'x', kDigits[byte >> 4], kDigits[byte & 15]};
+      text += {'\\', 'x', upper_hex_digit(byte >> 4), upper_hex_digit(byte)};
     }
   }
   return text;

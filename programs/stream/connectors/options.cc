@@ -83,17 +83,6 @@ const std::vector<OptionSpec>& known_options() {
   return options;
 }
 
-std::string join_words(const std::vector<std::string_view>& words) {
-  std::string text;
-  for (const std::string_view word : words) {
-    if (!text.empty()) {
-      text += ", ";
-    }
-    text += std::string(word);
-  }
-  return text;
-}
-
 bool is_allowed(const std::vector<std::string_view>& words, std::string_view word) {
   return words.empty() || std::ranges::contains(words, word);
 }
@@ -315,7 +304,7 @@ Status check_options(const kernel::ConnectorTable& table) {
   const std::string connector = option(table, "connector");
   if (connector.empty()) {
     return fail("the option connector is missing; it can be " +
-                join_words(known_options().front().values));
+                join(known_options().front().values, ", "));
   }
   for (const auto& [name, value] : table.options) {
     const auto spec = std::ranges::find_if(
@@ -325,14 +314,14 @@ Status check_options(const kernel::ConnectorTable& table) {
       for (const OptionSpec& candidate : known_options()) {
         names.push_back(candidate.name);
       }
-      return fail(str_format("there is no option {}; there are {}", name, join_words(names)));
+      return fail(str_format("there is no option {}; there are {}", name, join(names, ", ")));
     }
     if (value.empty() && name != "settings") {
       return fail(str_format("the option {} must not be empty", name));
     }
     if (!is_allowed(spec->values, value)) {
       return fail(str_format("the option {} cannot be '{}'; it can be {}", name, value,
-                             join_words(spec->values)));
+                             join(spec->values, ", ")));
     }
     if (int64_t number = 0; spec->is_number && (!parse_whole_number(value, number) || number < 0)) {
       return fail(str_format("the option {} must be a number, not '{}'", name, value));

@@ -9,13 +9,12 @@
 #include <ctime>
 #include <filesystem>
 #include <fstream>
-#include <iomanip>
 #include <random>
-#include <sstream>
 
 #include "base/codec.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "base/time.h"
 #include "programs/stream/connectors/clock.h"
 #include "programs/stream/connectors/names.h"
 #include "programs/stream/connectors/options.h"
@@ -257,7 +256,7 @@ class RotatingSink final : public Sink {
   }
 
   [[nodiscard]] static std::string writer_id_of(const OpenFile& file) {
-    return (std::ostringstream() << std::hex << file.writer_id).str();
+    return str_format("{:x}", file.writer_id);
   }
   [[nodiscard]] fs::path staging_path(const OpenFile& file, const std::string& suffix) const {
     return directory_ / ("." + writer_id_of(file) + "-" + std::to_string(file.number) + suffix);
@@ -363,14 +362,8 @@ class RotatingSink final : public Sink {
   // a partition into several files, named data_0, data_1 and so on. `part` is that name, and is
   // appended to the result unless it is data_0.
   [[nodiscard]] std::string published_name(const OpenFile& file, const std::string& part) const {
-    const std::time_t seconds = file.opened_at / 1'000'000;
-    std::tm time = {};
-    ::gmtime_r(&seconds, &time);
-    std::ostringstream name;
-    name << std::put_time(&time, "%Y%m%dT%H%M%SZ-") << writer_id_of(file) << '-'
-         << std::setfill('0') << std::setw(6) << file.number
-         << (part == "data_0" ? "" : "-" + part);
-    return name.str();
+    return str_format("{}-{}-{:06}{}", format_utc(file.opened_at / 1'000'000, "%Y%m%dT%H%M%SZ"),
+                      writer_id_of(file), file.number, part == "data_0" ? "" : "-" + part);
   }
 
   kernel::Engine& engine_;

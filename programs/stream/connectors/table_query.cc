@@ -182,13 +182,9 @@ std::string table_query(const kernel::ConnectorTable& table, const std::string& 
 }
 
 std::string generator_query(const kernel::ConnectorTable& table) {
-  std::string names;
-  for (const kernel::ColumnSpec& column : without_computed(table).columns) {
-    if (!names.empty()) {
-      names += ", ";
-    }
-    names += stream::sql_identifier(column.name);
-  }
+  const std::string names =
+      join(without_computed(table).columns, ", ",
+           [](const kernel::ColumnSpec& column) { return stream::sql_identifier(column.name); });
   return str_format("(SELECT {} FROM edge) AS {}({})", option(table, "values"),
                     stream::sql_identifier(table.name), names);
 }

@@ -197,7 +197,7 @@ std::string FlinkClient::checkpoint_folder(const std::string& id) const {
   if (root.empty()) {
     return "";
   }
-  return str_format("{}/{}/", root.substr(0, root.find_last_not_of('/') + 1), id);
+  return str_format("{}/{}/", trim_end(root, "/"), id);
 }
 
 Status FlinkClient::check_version() {

@@ -3,7 +3,6 @@
 
 #include <algorithm>
 #include <chrono>
-#include <iomanip>
 #include <optional>
 #include <sstream>
 #include <thread>
@@ -121,10 +120,7 @@ std::string too_few_slots_error(uint64_t parallelism) {
 
 // Returns a job id for Flink, which has 32 hexadecimal digits.
 std::string flink_job_id(std::string_view name) {
-  std::ostringstream id;
-  id << std::hex << std::setfill('0') << std::setw(16) << hash64(name, 0) << std::setw(16)
-     << hash64(name, 1);
-  return id.str();
+  return str_format("{:016x}{:016x}", hash64(name, 0), hash64(name, 1));
 }
 
 class FlinkAttempt {

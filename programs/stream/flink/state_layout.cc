@@ -7,6 +7,7 @@
 
 #include "base/assert.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/plan/edit.h"
 
@@ -137,10 +138,7 @@ Status check_sql_state(const JobPlan& job, const StateLayout& saved, const State
                           [&job](const auto& step) { return may_drop_state(job, step); })) {
     return Status::success();
   }
-  std::string names;
-  for (const std::string& step : saved.sql_steps) {
-    names += (names.empty() ? "" : ",") + step;
-  }
+  const std::string names = join(saved.sql_steps, ",");
   return Status(
       Code::kPreconditionFailed,
       "this script cannot continue from the checkpoint: in Flink, windows, joins and totals "

@@ -21,6 +21,7 @@
 #include <cctype>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "programs/stream/kernel/duckdb.h"
 #include "programs/stream/kernel/flink/expression.h"
 #include "programs/stream/kernel/flink/plan.h"
@@ -1277,13 +1278,9 @@ std::vector<PlanNode> Engine::Body::plan_connector(const std::vector<ColumnSpec>
   ConnectorTable table;
   table.name = kConnectorInputTable;
   table.columns = columns;
-  std::string list;
-  for (const ColumnSpec& column : columns) {
-    if (!list.empty()) {
-      list += ", ";
-    }
-    list += duckdb::SQLIdentifier::ToString(column.name) + " " + column.type;
-  }
+  const std::string list = join(columns, ", ", [](const ColumnSpec& column) {
+    return duckdb::SQLIdentifier::ToString(column.name) + " " + column.type;
+  });
   // If the script has a table of the same name, this temporary table shadows the script's table
   // until drop_table() runs.
   run(connection, str_format("CREATE TEMP TABLE {}({})", table.name, list));

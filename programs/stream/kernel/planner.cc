@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "programs/stream/kernel/function_statement.h"
 #include "programs/stream/kernel/rewrite.h"
 
@@ -16,14 +17,7 @@ using duckdb::LogicalOperatorType;
 
 template <class Expressions>
 std::string format_expressions(const Expressions& expressions) {
-  std::string text;
-  for (const auto& expression : expressions) {
-    if (!text.empty()) {
-      text += ", ";
-    }
-    text += expression->ToString();
-  }
-  return text;
+  return join(expressions, ", ", [](const auto& expression) { return expression->ToString(); });
 }
 
 // Returns true for the kinds of plan nodes that DuckDB can run for us over the rows of a window, or

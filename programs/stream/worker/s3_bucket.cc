@@ -13,18 +13,11 @@
 
 #include "base/format.h"
 #include "base/parse.h"
+#include "base/text.h"
+#include "base/time.h"
 
 namespace quorate::stream::s3 {
 namespace {
-
-std::string hex(std::string_view bytes) {
-  std::string text;
-  for (const char byte : bytes) {
-    text += "0123456789abcdef"[static_cast<unsigned char>(byte) >> 4];
-    text += "0123456789abcdef"[static_cast<unsigned char>(byte) & 15];
-  }
-  return text;
-}
 
 std::string sha256(std::string_view bytes) {
   std::array<unsigned char, EVP_MAX_MD_SIZE> digest = {};
@@ -43,30 +36,10 @@ std::string hmac(std::string_view key, std::string_view text) {
 
 }  // namespace
 
-std::string uri_encode(std::string_view text, bool keep_slash) {
-  std::string result;
-  for (const char c : text) {
-    const auto byte = static_cast<unsigned char>(c);
-    const bool is_unreserved =
-        (byte < 128 && std::isalnum(byte) != 0) || std::string_view("-_.~").contains(c);
-    if (is_unreserved || (c == '/' && keep_slash)) {
-      result += c;
-    } else {
-      result += '%';
-      result += "0123456789ABCDEF"[byte >> 4];
-      result += "0123456789ABCDEF"[byte & 15];
-    }
-  }
-  return result;
-}
-
 std::map<std::string, std::string> signed_headers(const S3Request& request,
                                                   const S3Credentials& credentials,
                                                   std::time_t now) {
-  std::tm utc = {};
-  ::gmtime_r(&now, &utc);
-  char text[32] = {};
-  const std::string time(text, std::strftime(text, sizeof(text), "%Y%m%dT%H%M%SZ", &utc));
+  const std::string time = format_utc(now, "%Y%m%dT%H%M%SZ");
   const std::string day = time.substr(0, 8);
   const std::string body_hash = hex(sha256(request.body));
   std::map<std::string, std::string> headers = {{"x-amz-content-sha256", body_hash},
@@ -122,7 +95,7 @@ std::string host_of(const std::string& url) {
 
 // Returns the percent-encoded "/bucket/folder/name" of a URL.
 std::string path_of(const std::string& url) {
-  return uri_encode("/" + url.substr(kScheme.size()), true);
+  return "/" + join(split(std::string_view(url).substr(kScheme.size()), '/'), "/", percent_encode);
 }
 
 std::string xml_unescape(std::string_view text) {
@@ -208,11 +181,11 @@ Result<std::vector<std::string>> S3Bucket::list(const std::string& url) {
   do {
     std::string continuation;
     if (!next_token.empty()) {
-      continuation = str_format("continuation-token={}&", uri_encode(next_token, false));
+      continuation = str_format("continuation-token={}&", percent_encode(next_token));
     }
     const auto response = http_.call(make_request(
-        "GET", "/" + uri_encode(bucket, false),
-        str_format("{}list-type=2&prefix={}", continuation, uri_encode(prefix, false)), ""));
+        "GET", "/" + percent_encode(bucket),
+        str_format("{}list-type=2&prefix={}", continuation, percent_encode(prefix)), ""));
     RETURN_IF_ERROR(response);
     for (const std::string& key : xml_element_texts(response->body, "Key")) {
       urls.push_back(str_format("{}{}/{}", kScheme, bucket, key));

@@ -38,9 +38,6 @@ struct S3Request {
 [[nodiscard]] std::map<std::string, std::string> signed_headers(const S3Request& request,
                                                                 const S3Credentials& credentials,
                                                                 std::time_t now);
-// Percent-encodes all bytes except letters, digits and "-_.~". With `keep_slash`, "/" is not
-// encoded either.
-[[nodiscard]] std::string uri_encode(std::string_view text, bool keep_slash);
 
 inline constexpr std::string_view kScheme = "s3://";
 

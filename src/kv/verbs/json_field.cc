@@ -9,22 +9,12 @@
 #include "base/assert.h"
 #include "base/format.h"
 #include "base/limits.h"
+#include "base/text.h"
 
 namespace quorate::kv {
 namespace {
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
-
-int hex_value(char c) {
-  if (is_digit(c)) {
-    return c - '0';
-  }
-  const char lower = static_cast<char>(c | 0x20);
-  if (lower < 'a' || lower > 'f') {
-    return -1;
-  }
-  return lower - 'a' + 10;
-}
 
 // REQUIRES: `text` has four hex digits at `at`.
 uint32_t code_unit(std::string_view text, size_t at) {

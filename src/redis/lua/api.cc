@@ -8,6 +8,7 @@
 
 #include "base/format.h"
 #include "base/limits.h"
+#include "base/text.h"
 #include "redis/lua/job.h"
 #include "redis/wire/reply_element.h"
 
@@ -36,14 +37,10 @@ int wrap_in_table(lua_State* lua, const char* name) {
   return 1;
 }
 
-std::string_view trim_trailing_newlines(std::string_view error) {
-  return error.substr(0, error.find_last_not_of("\r\n") + 1);
-}
-
 // Pushes the table {err = text}. A text of one word has no error code, and gets the prefix "ERR".
 int push_error(lua_State* lua, std::string_view text) {
   push_text(lua, !text.contains(' ') ? "ERR " : "");
-  push_text(lua, trim_trailing_newlines(text));
+  push_text(lua, trim_end(text, "\r\n"));
   lua_concat(lua, 2);
   return wrap_in_table(lua, "err");
 }
@@ -162,7 +159,7 @@ class LuaReplyWriter {
     const size_t begin = reply_.out().size();
     const bool is_resp3 = reply_.protocol() == 3;
     if (push_field(lua_, table, "err") == LUA_TSTRING) {
-      reply_.error(trim_trailing_newlines(lua_tostring(lua_, -1)));
+      reply_.error(trim_end(lua_tostring(lua_, -1), "\r\n"));
     } else if (push_field(lua_, table, "ok") == LUA_TSTRING) {
       reply_.simple(single_line_text().data());
     } else if (push_field(lua_, table, "double") == LUA_TNUMBER) {
@@ -576,7 +573,7 @@ std::array<char, 40> sha1_hex_digits(std::string_view bytes) {
   SHA1(reinterpret_cast<const unsigned char*>(bytes.data()), bytes.size(), hash);
   std::array<char, 40> digits;
   for (size_t at = 0; at < digits.size(); ++at) {
-    digits[at] = "0123456789abcdef"[hash[at / 2] >> (at % 2 == 0 ? 4 : 0) & 0xf];
+    digits[at] = hex_digit(hash[at / 2] >> (at % 2 == 0 ? 4 : 0));
   }
   return digits;
 }

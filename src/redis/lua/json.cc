@@ -8,6 +8,7 @@
 #include <cstdlib>
 #include <cstring>
 
+#include "base/text.h"
 #include "redis/lua/job.h"
 
 namespace quorate::redis::lua {
@@ -63,8 +64,8 @@ class JsonWriter {
           escape_index == kEscapedBytes.npos ? 'u' : kEscapeLetters[escape_index],
           '0',
           '0',
-          static_cast<char>('0' + *at / 16),
-          "0123456789abcdef"[*at % 16]};
+          hex_digit(*at / 16),
+          hex_digit(*at)};
       text_.add({escape, escape_index == kEscapedBytes.npos ? sizeof(escape) : 2});
     }
   }

@@ -5,6 +5,7 @@
 #include <array>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "redis/families.h"
 #include "redis/plain/hash.h"
 
@@ -40,7 +41,7 @@ Stamp parse_field_expiry(const Call& call, size_t at, ExpiryFormat format) {
 // has no trailing line breaks.
 [[noreturn]] void fail_unknown_argument(std::string_view word) {
   word = word.substr(0, std::min<size_t>(word.find('\0'), 128));
-  word = word.substr(0, word.find_last_not_of("\r\n") + 1);
+  word = trim_end(word, "\r\n");
   Call::fail("ERR unknown argument: " + std::string(word));
 }
 

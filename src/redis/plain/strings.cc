@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/text.h"
 #include "redis/families.h"
 #include "redis/plain/parts.h"
 
@@ -25,7 +26,7 @@ std::string digest_of(Call& call, std::string_view value) {
   call.maybe_yield(value.size() / 512);
   std::string digits(kDigestDigits, '0');
   for (auto digit = digits.rbegin(); hash != 0; ++digit, hash /= 16) {
-    *digit = "0123456789abcdef"[hash % 16];
+    *digit = hex_digit(hash);
   }
   return digits;
 }

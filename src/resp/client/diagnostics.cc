@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
 
@@ -46,7 +47,6 @@ struct EscapedByte {
 
 // How MONITOR prints each byte. This is a table because one transaction can have 16 MiB to print.
 constexpr std::array<EscapedByte, 256> kEscapes = [] {
-  constexpr char kHex[] = "0123456789abcdef";
   constexpr std::string_view kSpecial = "\\\"\n\r\t\a\b";
   constexpr std::string_view kEscapeLetters = "\\\"nrtab";
   std::array<EscapedByte, 256> escapes = {};
@@ -54,7 +54,7 @@ constexpr std::array<EscapedByte, 256> kEscapes = [] {
     if (byte >= ' ' && byte <= '~') {
       escapes[byte] = EscapedByte{{static_cast<char>(byte)}, 1};
     } else {
-      escapes[byte] = EscapedByte{{'\\', 'x', kHex[byte / 16], kHex[byte % 16]}, 4};
+      escapes[byte] = EscapedByte{{'\\', 'x', hex_digit(byte >> 4), hex_digit(byte)}, 4};
     }
   }
   for (size_t at = 0; at < kSpecial.size(); ++at) {

@@ -7,6 +7,7 @@
 #include <set>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
 
@@ -56,7 +57,7 @@ void run_acl_genpass(Client&, Arguments arguments, ReplyWriter& reply) {
     }
   }
   for (char& digit : password) {
-    digit = "0123456789abcdef"[digit & 15];
+    digit = hex_digit(digit);
   }
   reply.bulk(password);
 }

@@ -2,8 +2,8 @@
 // The commands of Redis Cluster, which describe the slots and the nodes that serve them. Any node
 // accepts any key, but a client that follows the slot map saves one hop.
 #include <algorithm>
-#include <cstdio>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
@@ -11,10 +11,7 @@
 namespace quorate::resp {
 
 std::string node_name(uint64_t cluster, NodeId node) {
-  char text[41];
-  std::snprintf(text, sizeof(text), "%016llx%024llx", static_cast<unsigned long long>(cluster),
-                static_cast<unsigned long long>(node.value()));
-  return text;
+  return str_format("{:016x}{:024x}", cluster, node);
 }
 
 namespace {

@@ -5,6 +5,7 @@
 #include <array>
 #include <unordered_set>
 
+#include "base/text.h"
 #include "base/when_all.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
@@ -45,7 +46,7 @@ std::string run_id_of(const Context& context) {
   std::string id;
   while (id.size() < 40) {
     state = mix64(state + 1);
-    id += "0123456789abcdef"[state % 16];
+    id += hex_digit(state);
   }
   return id;
 }

@@ -24,19 +24,6 @@ bool is_control(char c) {
   return (static_cast<uint8_t>(c) < 0x20 && c != '\t' && c != '\r') || c == 0x7f;
 }
 
-int hex_digit(char c) {
-  if (c >= '0' && c <= '9') {
-    return c - '0';
-  }
-  if (c >= 'a' && c <= 'f') {
-    return c - 'a' + 10;
-  }
-  if (c < 'A' || c > 'F') {
-    return -1;
-  }
-  return c - 'A' + 10;
-}
-
 char unescape(char c) {
   switch (c) {
     case 'n': return '\n';
@@ -98,11 +85,11 @@ class InlineCommandTokenizer {
       return;
     }
     const bool is_hex = line_[position_] == 'x' && position_ + 2 < line_.size() &&
-                        hex_digit(line_[position_ + 1]) >= 0 &&
-                        hex_digit(line_[position_ + 2]) >= 0;
+                        hex_value(line_[position_ + 1]) >= 0 &&
+                        hex_value(line_[position_ + 2]) >= 0;
     if (is_hex) {
       word +=
-          static_cast<char>(hex_digit(line_[position_ + 1]) * 16 + hex_digit(line_[position_ + 2]));
+          static_cast<char>(hex_value(line_[position_ + 1]) * 16 + hex_value(line_[position_ + 2]));
       position_ += 3;
     } else {
       word += unescape(line_[position_++]);

@@ -19,6 +19,7 @@
 #include <memory>
 
 #include "base/format.h"
+#include "base/time.h"
 
 namespace quorate::server {
 namespace {
@@ -272,8 +273,7 @@ Result<std::string> describe_certificate(const std::string& file) {
                             sizeof name);
   tm end{};
   ASN1_TIME_to_tm(X509_get0_notAfter(certificate->get()), &end);
-  char expiry_date[16];
-  std::strftime(expiry_date, sizeof expiry_date, "%Y-%m-%d", &end);
+  const std::string expiry_date = format_utc(::timegm(&end), "%F");
   const std::string hosts = hosts_of(certificate->get());
   return str_format("{}  {}until {}", name, hosts.empty() ? "" : hosts + "  ", expiry_date);
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/access/principal_admin.h"
 
+#include "base/text.h"
 #include "server/access/node_authenticator.h"
 #include "server/access/secrets.h"
 

@@ -38,16 +38,6 @@ std::string scrypt(std::string_view password, std::string_view salt, const Scryp
   return result == 1 ? out : "";
 }
 
-std::vector<std::string_view> split_hash(std::string_view text, char separator) {
-  std::vector<std::string_view> parts;
-  for (size_t at = text.find(separator); at != std::string_view::npos; at = text.find(separator)) {
-    parts.push_back(text.substr(0, at));
-    text.remove_prefix(at + 1);
-  }
-  parts.push_back(text);
-  return parts;
-}
-
 bool read_number(std::string_view text, uint64_t max, uint64_t& number) {
   return parse_whole_number(text, number) && number > 0 && number <= max;
 }
@@ -57,16 +47,6 @@ bool read_number(std::string_view text, uint64_t max, uint64_t& number) {
 std::string sha256(std::string_view bytes) {
   std::string out(SHA256_DIGEST_LENGTH, '\0');
   SHA256(bytes_of(bytes), bytes.size(), reinterpret_cast<unsigned char*>(out.data()));
-  return out;
-}
-
-std::string hex(std::string_view bytes) {
-  static constexpr char kDigits[] = "0123456789abcdef";
-  std::string out;
-  for (const char c : bytes) {
-    out += kDigits[static_cast<unsigned char>(c) >> 4];
-    out += kDigits[static_cast<unsigned char>(c) & 15];
-  }
   return out;
 }
 
@@ -96,7 +76,7 @@ Result<std::string> hash_password(std::string_view password) {
 }
 
 bool password_matches(std::string_view password, std::string_view hash) {
-  const std::vector<std::string_view> parts = split_hash(hash, '$');
+  const std::vector<std::string_view> parts = split(hash, '$');
   ScryptCost cost;
   const bool is_well_formed =
       parts.size() == 6 && parts[0] == "scrypt" && read_number(parts[1], 20, cost.log2_n) &&

@@ -21,8 +21,7 @@
 namespace quorate::server {
 
 [[nodiscard]] std::string sha256(std::string_view bytes);  // 32 bytes
-[[nodiscard]] std::string hex(std::string_view bytes);
-[[nodiscard]] std::string random_bytes(size_t size);  // cryptographically secure
+[[nodiscard]] std::string random_bytes(size_t size);       // cryptographically secure
 
 // Compares two secrets in a time that does not depend on where they differ, which prevents timing
 // attacks.

@@ -3,6 +3,7 @@
 
 #include <gtest/gtest.h>
 
+#include "base/text.h"
 #include "server/access/node_authenticator.h"
 
 namespace quorate::server {

@@ -245,7 +245,7 @@ std::string convert_name(std::string_view name, char separator, bool upper) {
   return text;
 }
 
-std::vector<std::string> split_list(std::string_view text) {
+std::vector<std::string> split_setting(std::string_view text) {
   std::vector<std::string> parts;
   // Split at commas, except before "http=": "1=a:1,http=b:2" is a single entry of cluster.nodes.
   while (!text.empty()) {
@@ -267,7 +267,7 @@ ParsedSetting setting_from_text(const ConfigKeySpec& key, std::string_view text,
                                 std::string origin) {
   ParsedSetting setting{std::string(key.name), {}, key.is_list, std::move(origin)};
   if (key.is_list) {
-    setting.values = split_list(text);
+    setting.values = split_setting(text);
   } else {
     setting.values = std::vector<std::string>{std::string(text)};
   }
@@ -619,13 +619,8 @@ std::string quoted(const std::string& value) {
 
 std::string format_setting(const ConfigKeySpec& key, const ParsedSetting& setting) {
   if (key.is_list) {
-    std::string text;
-    for (const std::string& value : setting.values) {
-      if (!text.empty()) {
-        text += ", ";
-      }
-      text += quoted(value);
-    }
+    const std::string text =
+        join(setting.values, ", ", [](const std::string& value) { return quoted(value); });
     return str_format("[{}]", text);
   }
   const bool is_unquoted = key.type == "number" || key.type == "flag";

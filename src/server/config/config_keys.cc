@@ -8,6 +8,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/limits.h"
+#include "base/text.h"
 #include "server/config/config.h"
 
 namespace quorate::server {
@@ -141,10 +142,7 @@ Status check_one_of(const std::string& value, std::initializer_list<std::string_
   if (std::ranges::contains(allowed, value)) {
     return Status::success();
   }
-  std::string list;
-  for (const std::string_view word : allowed) {
-    list.append(list.empty() ? "" : ", ").append(word);
-  }
+  const std::string list = join(allowed, ", ");
   return invalid_value("must be one of " + list);
 }
 

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "server/console/services.h"
 #include "server/services/all_services.h"
 
@@ -162,13 +163,9 @@ void put_groups(const http::ClusterStatus& status, ConsoleValues& values) {
   values["groups"] = std::to_string(status.groups.size());
   values["leaderless"] = std::to_string(count);
   values["leaderless_groups"] = str_format("[{}]", leaderless);
-  std::string warnings;
-  for (const std::string& warning : status.warnings) {
-    if (!warnings.empty()) {
-      warnings += ",";
-    }
-    warnings += json_of(std::string_view(warning));
-  }
+  const std::string warnings = join(status.warnings, ",", [](const std::string& warning) {
+    return json_of(std::string_view(warning));
+  });
   values["warnings"] = str_format("[{}]", warnings);
   values["redundancy"] = json_of(std::string_view(status.redundancy));
   values["generation"] = std::to_string(status.map_generation);

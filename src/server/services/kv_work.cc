@@ -9,6 +9,7 @@
 
 #include "base/hash.h"
 #include "base/limits.h"
+#include "base/text.h"
 #include "kv/machine/redis_executor.h"
 #include "kv/machine/state.h"
 #include "kv/verbs/commands.h"
@@ -249,11 +250,7 @@ std::string name_of_batch(const kv::RedisBatch& batch) {
       names.push_back(command->name);
     }
   }
-  std::string text;
-  for (const std::string_view name : names) {
-    text.append(text.empty() ? "" : " ").append(name);
-  }
-  return text;
+  return join(names, " ");
 }
 
 }  // namespace

@@ -113,13 +113,8 @@ std::string missing_labels_text(const Requirements& requirements,
   if (!missing.empty()) {
     return "no worker has the label " + printable(missing.front());
   }
-  std::string labels;
-  for (const std::string_view label : requirements.labels) {
-    if (!labels.empty()) {
-      labels += ", ";
-    }
-    labels += printable(label);
-  }
+  const std::string labels = join(requirements.labels, ", ",
+                                  [](const std::string_view label) { return printable(label); });
   return "no worker has all of the labels " + labels;
 }
 

@@ -4,7 +4,6 @@
 #include <algorithm>
 #include <chrono>
 #include <cstdint>
-#include <cstdio>
 #include <deque>
 #include <future>
 #include <memory>
@@ -15,6 +14,7 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "programs/stream/connectors/kafka/record.h"
 #include "programs/stream/connectors/kafka/transactional_producer.h"
@@ -39,9 +39,7 @@ std::string transactional_id(const kernel::ConnectorTable& table, const std::str
   std::random_device random;
   const uint64_t number = submission.empty() ? uint64_t{random()} << 32 | random()
                                              : hash64(submission + " " + table.name);
-  char digits[17];
-  (void)std::snprintf(digits, sizeof(digits), "%016llx", static_cast<unsigned long long>(number));
-  return "quorate-" + topic_of(table) + "-" + digits;
+  return str_format("quorate-{}-{:016x}", topic_of(table), number);
 }
 
 // The rows of a checkpoint, as seal() returns them.

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/stream/kernel/flink/text.h"
 
-#include <cstdio>
 #include <cstdlib>
 
 #include "base/format.h"
@@ -28,25 +27,20 @@ std::string flink_interval(Time length) {
   const long long millis = std::abs(length) / kFlinkTimeUnitMicros;
   const long long days = millis / 86'400'000;
   const char* const sign = length < 0 ? "-" : "";
-  char text[96];
-  (void)std::snprintf(text, sizeof(text),
-                      "INTERVAL '%s%lld %02lld:%02lld:%02lld.%03lld' DAY(3) TO SECOND(3)", sign,
-                      days % 1'000, millis / 3'600'000 % 24, millis / 60'000 % 60,
-                      millis / 1'000 % 60, millis % 1'000);
+  const std::string text = str_format("INTERVAL '{}{} {:02}:{:02}:{:02}.{:03}' DAY(3) TO SECOND(3)",
+                                      sign, days % 1'000, millis / 3'600'000 % 24,
+                                      millis / 60'000 % 60, millis / 1'000 % 60, millis % 1'000);
   if (days < 1'000) {
     return text;
   }
-  return str_format("(INTERVAL '500' DAY(3) * {} + {})", sign + std::to_string(days / 1'000 * 2),
-                    text);
+  return str_format("(INTERVAL '500' DAY(3) * {}{} + {})", sign, days / 1'000 * 2, text);
 }
 
 std::string flink_json_string(std::string_view text) {
   std::string result_column = "\"";
   for (const char byte : text) {
     if (static_cast<unsigned char>(byte) < ' ' || byte == '"' || byte == '\\') {
-      char escape[8];
-      (void)std::snprintf(escape, sizeof(escape), "\\u%04x", byte);
-      result_column += escape;
+      result_column += str_format("\\u{:04x}", int{byte});
     } else {
       result_column += byte;
     }

@@ -2,10 +2,9 @@
 // The hand-written Redis commands LOCK.*. The others are generated from the lock service's request
 // structs (verb_commands.h). If a lock is not free, the reply is null, as for SET NX. An invalid
 // request, a deadlock and a lost lease are errors.
+#include "base/format.h"
 #include "service/lock/frontend/protocols.h"
 
-#include <cinttypes>
-#include <cstdio>
 #include <optional>
 
 #include "base/limits.h"
@@ -373,11 +372,10 @@ std::string cluster_identity_of(state::Proposer& proposer) {
   const state::LocalReadView view = proposer.read_local(meta::kMetaGroup, state::ServiceId::kMeta,
                                                         {state::Consistency::kEventual, {}});
   const meta::State* const state = state::machine_cast<meta::State>(view.machine);
-  char text[17] = {};
-  if (state != nullptr && state->map().settings.cluster_id != 0) {
-    std::snprintf(text, sizeof(text), "%016" PRIx64, state->map().settings.cluster_nonce);
+  if (state == nullptr || state->map().settings.cluster_id == 0) {
+    return {};
   }
-  return text;
+  return str_format("{:016x}", state->map().settings.cluster_nonce);
 }
 
 // LOCK.CALL cluster verb domain json
