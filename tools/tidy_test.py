@@ -227,6 +227,24 @@ FAULTS = [
         "src/node/votes.cc:2: use parse_address() [system]",
     ),
     (
+        "a second formatter",
+        "src/node/votes.cc",
+        LICENCE + 'auto text = std::format("{}", 1);\n',
+        "src/node/votes.cc:2: use str_format() [system]",
+    ),
+    (
+        "a second time format",
+        "src/node/votes.cc",
+        LICENCE + "auto* utc = gmtime_r(&seconds, &parts);\n",
+        "src/node/votes.cc:2: use format_utc() [system]",
+    ),
+    (
+        "a table of hex digits",
+        "src/node/votes.cc",
+        LICENCE + 'char digit = "0123456789abcdef"[bits];\n',
+        "src/node/votes.cc:2: use hex() or hex_digit() [system]",
+    ),
+    (
         "a term as a token",
         "src/node/votes.cc",
         LICENCE + "auto token = Token(term.value());\n",

@@ -37,11 +37,12 @@ class HttpQueueProtocol final : public QueueProtocol {
 
   void send(std::string_view queue, const MessageRange& batch, bool use_dedup_ids,
             std::string& out) override {
-    std::string body;
+    std::string body = R"({"messages":[{"body":")";
     add_body(batch.first, body);
-    post(std::string(queue) + "/messages" +
-             (use_dedup_ids ? "?id=" + std::to_string(batch.first) : std::string()),
-         body, out);
+    if (use_dedup_ids) {
+      body += R"(","id":")" + std::to_string(batch.first);
+    }
+    post(std::string(queue) + "/produce", body + R"("}]})", out);
   }
   void consume(std::string_view queue, const ReceiveRequest& request, std::string& out) override {
     post(std::string(queue) + "/consume",

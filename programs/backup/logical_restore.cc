@@ -426,7 +426,6 @@ class LogicalRestorer {
   const Stamp backup_time_;  // the moment of the backup
   const Stamp now_;          // the time against which TTLs are judged
   std::vector<kv::Keyspace> keyspaces_;
-  bool has_created_keyspace_ = false;
   // The changes to each keyspace that follow its keys. They are made with one request, so that an
   // interruption cannot leave a part of them that looks like the operator's choice.
   std::map<std::string, boost::json::object> keyspace_settings_;
@@ -579,7 +578,6 @@ Status LogicalRestorer::create_keyspace(const kv::Keyspace& keyspace) {
   const auto partitions = std::min<uint64_t>(keyspace.partitions.size(), options_.target_groups);
   settings["partitions"] = partitions;
   const Status status = post(context_, "/v1/keyspaces", settings).status();
-  has_created_keyspace_ = status.ok();
   if (status.code() == Code::kAlreadyExists) {
     return complete_keyspace(keyspace, partitions);
   }
@@ -882,18 +880,8 @@ Status LogicalRestorer::copy_setting(const std::string& keyspace, const std::str
   KeyspaceEndpoint target(context_, keyspace);
   if (options_.is_only_missing) {
     const Result<ReplyTree> current = target.run_one({"CONFIG", "GET", name});
-    // A node of 0.3.0 refuses CONFIG GET, which must not prevent the undo of a drop.
-    if (current.status().code() != Code::kInvalidArgument) {
-      RETURN_IF_ERROR(current);
-    } else if (!has_created_keyspace_) {
-      restored_.warnings.insert(str_format(
-          "the setting {} of {} may be missing; repeat the restore with a node of release 0.4.0",
-          escape_for_terminal(name), keyspace));
-      return Status::success();
-    }
-    const bool is_cleared = current.ok() && current->is_null();
-    if (is_cleared ? !value.empty()
-                   : current.ok() && !current->text.empty() && current->text != value) {
+    RETURN_IF_ERROR(current);
+    if (current->is_null() ? !value.empty() : !current->text.empty() && current->text != value) {
       warn_of_kept(keyspace, name);
       return Status::success();
     }

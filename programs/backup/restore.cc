@@ -293,10 +293,6 @@ Status predict_groups_empty(CommandContext& context, uint32_t first) {
     url.add("group", std::to_string(group))
         .add("through", std::to_string(cluster->position.indexes[group]));
     const Result<client::HttpResponse> response = context.call({.target = url.text()});
-    if (response.status().code() == Code::kNotFound) {
-      return Status(Code::kPreconditionFailed,
-                    "the dry run of a whole restore needs nodes of release 0.4.0 or later");
-    }
     RETURN_IF_ERROR(response);
     if (!get_flag(response_object(response), "empty")) {
       return Status(Code::kAlreadyExists, "the cluster is not empty");

@@ -279,8 +279,6 @@ Status submit_task(const Call& call) {
   Resources requirements;
   RETURN_IF_ERROR(read_requirements(body, "requirements", requirements));
   RETURN_IF_ERROR(read_requirements(body, "worker_requirements", requirements));
-  const bool needs_custom_worker =
-      !has_command(body) && call.backend.kv.proposer().active_level() >= task::kCustomWorkerLevel;
   call.backend.tasks.call(task::Submit{.run = task::kRollingRun,
                                        .tasks = {{.name = id,
                                                   .payload = call.request().body,
@@ -288,7 +286,7 @@ Status submit_task(const Call& call) {
                                                   .slots = requirements.slots,
                                                   .labels = requirements.labels,
                                                   .priority = priority,
-                                                  .needs_custom_worker = needs_custom_worker}},
+                                                  .needs_custom_worker = !has_command(body)}},
                                        .is_rolling = true},
                           call.options(), respond_with_id(call, "task_id", id));
   return Status::success();

@@ -168,6 +168,9 @@ void add_verb_route(std::shared_ptr<VerbRoute> route, Router& router) {
 
 void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router) {
   for (const VerbInfo& verb : api.verbs()) {
+    if (!verb::has_generated_route(verb.verb)) {
+      continue;
+    }
     add_verb_route(
         std::make_shared<VerbRoute>(VerbRoute{.api = api,
                                               .clock = clock,

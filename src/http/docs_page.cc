@@ -30,9 +30,7 @@ std::string_view heading_of(const RouteDoc& doc) {
 std::vector<const RouteDoc*> documented_routes(const Router& router) {
   std::vector<const RouteDoc*> docs;
   for (const Router::Route& route : router.routes()) {
-    if (route.doc.audience != verb::Audience::kPreviousRelease) {
-      docs.push_back(&route.doc);
-    }
+    docs.push_back(&route.doc);
   }
   std::ranges::stable_partition(docs, [](const RouteDoc* doc) { return !is_internal(*doc); });
   return docs;

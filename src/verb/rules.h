@@ -125,8 +125,7 @@ struct Hooks {
 // The callers for whom an HTTP route exists. It affects only the documentation.
 enum class Audience : uint8_t {
   kUsers,
-  kOwnPrograms,      // the route is marked as internal, and may change with any release
-  kPreviousRelease,  // another route has replaced it, so it is not documented
+  kOwnPrograms,  // the route is marked as internal, and may change with any release
 };
 
 struct Verb {
@@ -134,7 +133,7 @@ struct Verb {
   std::string_view text;  // documentation
   uint8_t rights = 0;     // the rights that a caller needs on each object that the verb names
   // The HTTP method and path pattern, such as "PUT /v1/queues/{queue...}". The default is a POST to
-  // /v1/SERVICE/{RESOURCE...}/VERB.
+  // /v1/SERVICE/{RESOURCE...}/VERB. "-" generates no route, for a verb whose route is hand-written.
   std::string_view http = {};
   // The verb's name in Redis commands and on the command line, if it differs from `name`. "-" hides
   // the verb from both interfaces.

@@ -45,6 +45,7 @@ template <class T>
 // sets Verb::command_name to "-" is available only over HTTP. This suits verbs that take lists of
 // structs, which are hard to write as command arguments.
 [[nodiscard]] constexpr bool has_command_name(const Verb& verb) { return verb.command_name != "-"; }
+[[nodiscard]] constexpr bool has_generated_route(const Verb& verb) { return verb.http != "-"; }
 // Returns the verb's name as a Redis command and on the command line.
 [[nodiscard]] constexpr std::string_view command_name_of(const Verb& verb) {
   return verb.command_name.empty() ? verb.name : verb.command_name;

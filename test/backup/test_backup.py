@@ -158,13 +158,17 @@ def test_restored_queues_continue_from_their_saved_state(source, directory, tmp_
             again = {"messages": [{"body": "urgent", "id": "upload-1"}]}
             said = http.post("/v1/queues/jobs/produce", json=again).json()
             assert said == {"ids": [5], "known": 1}, "ids are remembered"
-            full = http.post("/v1/queues/jobs/messages", content=b"one too many")
+            full = http.post(
+                "/v1/queues/jobs/produce", json={"messages": [{"body": "one too many"}]}
+            )
             assert full.status_code == 429, "limits are back"
             taken = http.post("/v1/queues/jobs/consume", json={"limit": 10}).json()["messages"]
             assert [each["body"] for each in taken] == ["urgent", "of a 0"], "a key is in order"
             receipts = {"receipts": [each["receipt"] for each in taken]}
             assert http.post("/v1/queues/jobs/ack", json=receipts).is_success
-            assert http.post("/v1/queues/jobs/messages", content=b"new").json()["ids"] == [7]
+            assert http.post(
+                "/v1/queues/jobs/produce", json={"messages": [{"body": "new"}]}
+            ).json()["ids"] == [7]
         refused = run(target, "restore", path)
         assert refused.returncode == 1 and b"not empty" in refused.stderr
         assert run(target, "restore", path, "--force", "--no-queues").returncode == 0
@@ -174,7 +178,7 @@ def fill_partitions(http, keys, each):
     """Fills a queue of three partitions with ordered keys, deduplication ids and a dead letter."""
     settings = {"partitions": 3, "dedup_window": "1h", "deliveries_max": 1}
     assert http.put("/v1/queues/split", json=settings).is_success
-    assert http.post("/v1/queues/split/messages", content=b"dies").is_success
+    assert http.post("/v1/queues/split/produce", json={"messages": [{"body": "dies"}]}).is_success
     taken = http.post("/v1/queues/split/consume", json={}).json()["messages"][0]
     assert http.post("/v1/queues/split/nack", json={"receipts": [taken["receipt"]]}).is_success
     messages = [

@@ -195,7 +195,7 @@ def write_services(cluster, http, part):
     write_tasks(http, part)
     write_job(http, part)
     call(http, f"PUT /v1/caches/{part}-cache", entries_max=7, backing="keyspace")
-    call(http, f"POST /v1/caches/{part}-cache/put", key="page", value="cached")
+    http.put(f"/v1/caches/{part}-cache/page", content="cached").raise_for_status()
     call(http, f"PUT /v1/caches/{part}-backed", write_back="1s")
     call(http, "POST /v1/keyspaces", name=f"{part}-volatile", volatile=True)
     grants = [{"prefix": f"{part}/", "rights": ["read"]}]
@@ -232,7 +232,7 @@ def observe_part(cluster, http, part):
             for dead in ("false", "true")
         ),
         get(f"caches/{part}-cache")["entries_max"],
-        call(http, f"POST /v1/caches/{part}-cache/get", key="page")["value"],
+        http.get(f"/v1/caches/{part}-cache/page").raise_for_status().text,
         get(f"jobs/{part}")["script"],
     ]
 
@@ -342,7 +342,7 @@ def test_a_node_refuses_a_directory_of_an_older_level_and_changes_nothing(direct
         before = contents()
         node.start()
         assert node.process.wait(STOP_WITHIN) == 3
-        assert "run release 0.3.0 on all nodes, then 'quorate cluster upgrade" in node.log_text()
+        assert "run release 0.4.0 on all nodes, then 'quorate cluster upgrade" in node.log_text()
         assert contents() == before
 
 

@@ -24,7 +24,9 @@ def fill(cluster):
         assert http.post("/v1/kv:put_many", json={"items": items}).is_success
         assert http.post("/v1/keyspaces", json={"name": "orders"}).is_success
         assert http.put("/v1/kv/1?keyspace=orders", content=b"an order").is_success
-        assert http.post("/v1/queues/mails/messages", content=b"welcome ada").is_success
+        assert http.post(
+            "/v1/queues/mails/produce", json={"messages": [{"body": "welcome ada"}]}
+        ).is_success
         assert http.put("/access/users/ada", json={"password": "correct horse"}).is_success
 
 

@@ -5,7 +5,6 @@ says that it has no archive."""
 import concurrent.futures
 import itertools
 import json
-import os
 import random
 import re
 import threading
@@ -308,28 +307,6 @@ def test_a_keyspace_that_was_created_again_gets_its_settings_or_a_warning(single
     assert "current compress_above" in warnings and "current number of partitions" in warnings
     assert http.get("/v1/keyspaces/shop").json()["compress_above"] == 77
     assert "shop is volatile now" in warnings_with(volatile=True)
-
-
-@pytest.mark.skipif(
-    "QUORATE_OLD_BINARY" not in os.environ, reason="unsupported here: QUORATE_OLD_BINARY is not set"
-)
-def test_a_restore_can_be_repeated_with_a_node_of_the_previous_release(directory, tmp_path):
-    with Cluster(f"{directory}/old", count=1, settings=SETTINGS) as old:
-        old.nodes[1].binary = os.environ["QUORATE_OLD_BINARY"]
-        http = old.start().nodes[1].client(60)
-        assert http.post("/v1/keyspaces", {"name": "shop", "partitions": 2}).ok
-        send(
-            old.nodes[1].resp,
-            SHOP,
-            "CONFIG SET maxmemory-policy volatile-lru",
-            *[f"SET {n} 1" for n in range(20)],
-        )
-        say(old, "backup", tmp_path / "shop.qb")
-        assert http.call("DELETE", "/v1/keyspaces/shop").ok
-        restore = ["restore", tmp_path / "shop.qb", "--missing", "--keyspace", "shop"]
-        interrupt_after(old.nodes[1], restore, b"\r\nSET\r\n")
-        assert "maxmemory-policy of shop may be missing" in say(old, *restore, "--json")
-        assert send(old.nodes[1].resp, SHOP, "DBSIZE")[1] == 20
 
 
 def test_a_failed_index_leaves_nothing_else_of_a_restore_undone(single, tmp_path):

@@ -36,12 +36,12 @@ def repeat_all(node, keys):
     client = node.client(30)
     for i in range(keys):
         key = {"Idempotency-Key": f"key-{i}"}
-        for path, headers in (
-            (f"/v1/kv/count-{i}/increment", key),
-            (f"/v1/queues/jobs-{i}/messages", key),
-            (f"/v1/queues/named-{i}/messages?id=named", {}),
+        for path, body, headers in (
+            (f"/v1/kv/count-{i}/increment", "", key),
+            (f"/v1/queues/jobs-{i}/produce", '{"messages": [{"body": "work"}]}', key),
+            (f"/v1/queues/named-{i}/produce", '{"messages": [{"body": "work", "id": "a"}]}', {}),
         ):
-            answer = client.call("POST", path, "" if "increment" in path else "work", headers)
+            answer = client.call("POST", path, body, headers)
             assert answer.ok, answer
     with redis.Redis(port=node.resp) as resp:
         for i in range(keys):

@@ -316,13 +316,14 @@ def sends_much_as_a_stranger(node):
 
 def rows_of_queues(sender):
     """More rows for the table below. The sender may only write names that begin with jobs/."""
+    message = '{"messages": [{"body": "x"}]}'
     return (
-        ("nobody sends", "POST", "/v1/queues/jobs/a/messages", "x", {}, 401),
-        ("a sender sends", "POST", "/v1/queues/jobs/a/messages", "x", sender, 200),
+        ("nobody sends", "POST", "/v1/queues/jobs/a/produce", message, {}, 401),
+        ("a sender sends", "POST", "/v1/queues/jobs/a/produce", message, sender, 200),
         ("a sender consumes", "POST", "/v1/queues/jobs/a/consume", "", sender, 403),
         ("a sender looks", "GET", "/v1/queues/jobs/a/messages", None, sender, 403),
         ("a sender empties", "DELETE", "/v1/queues/jobs/a/messages", None, sender, 403),
-        ("another queue", "POST", "/v1/queues/b/messages", "x", sender, 403),
+        ("another queue", "POST", "/v1/queues/b/produce", message, sender, 403),
     )
 
 

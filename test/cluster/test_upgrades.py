@@ -39,7 +39,7 @@ def test_a_new_cluster_has_the_newest_format_level_and_finalize_needs_all_nodes(
 
 @pytest.mark.parametrize(
     "level, advice",
-    [(3, "run release 0.3.0 on all nodes"), (255, "start the release that the other nodes run")],
+    [(4, "run release 0.4.0 on all nodes"), (255, "start the release that the other nodes run")],
 )
 def test_a_node_does_not_join_a_cluster_of_an_unsupported_level(tmp_path, level, advice):
     class Seed(http.server.BaseHTTPRequestHandler):

@@ -507,7 +507,7 @@ def test_an_acknowledgement_with_a_stale_fencing_token_is_refused(cluster, tmp_p
 
 def test_error_responses_have_their_codes(shared):
     client = shared.running()[0].client(30)
-    assert client.call("POST", "/v1/queues/old/messages", "x").ok
+    assert client.post("/v1/queues/old/produce", {"messages": [{"body": "x"}]}).ok
     for path, body, code in (
         ("old/produce", {"messages": []}, "invalid_argument"),
         ("old/ack", {"receipts": ["1-2-3"]}, "lease_lost"),

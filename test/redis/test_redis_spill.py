@@ -297,24 +297,3 @@ def test_the_default_limit_is_reached_before_the_disk_reserve_and_a_full_disk_lo
         ballast.unlink()
         wait_until_spilled(node, 16)
         assert_jobs(connect(node), count)
-
-
-@pytest.mark.soak
-def test_spilled_values_count_as_memory_until_the_upgrade_is_finalized(directory):
-    if "QUORATE_OLD_BINARY" not in os.environ:
-        pytest.skip("unsupported here: QUORATE_OLD_BINARY is not set")
-    with Cluster(directory, 1, SETTINGS) as cluster:
-        node = cluster.nodes[1]
-        node.binary = os.environ["QUORATE_OLD_BINARY"]
-        cluster.start()
-        node.stop()
-        node.binary = BINARY
-        cluster.start()
-        assert push_until_refused(node) * JOB_BYTES < LIMIT
-        subprocess.run(
-            [BINARY, "cluster", "upgrade", "finalize", "--node", f"127.0.0.1:{node.http}"],
-            check=True,
-            timeout=60,
-        )
-        wait_until(lambda: accepts_push(connect(node)))
-        push(connect(node), 32)

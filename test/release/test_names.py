@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The public names follow their conventions, and the names of 0.3.0 either work or are refused."""
+"""The public names follow their conventions, and the names of 0.3.0 are refused."""
 
 import hashlib
 import json
@@ -100,7 +100,7 @@ def test_no_page_or_message_recommends_a_former_command():
     assert (found.stdout, found.stderr) == ("", "")
 
 
-def test_an_audit_log_of_the_previous_release_verifies_after_its_beginning_was_removed(tmp_path):
+def test_an_audit_log_of_an_older_release_verifies_after_its_beginning_was_removed(tmp_path):
     chains, lines = ["0" * 64], []
     for number, field in enumerate(["deed", "deed", "action"], 1):
         action, outcome = ("remove lines up to 1", chains[1]) if number == 2 else ("start", "")
@@ -140,26 +140,12 @@ def test_a_former_redis_command_is_refused_with_its_new_name(send, former, curre
     assert current.lower().encode() in send("COMMAND LIST")
 
 
-def test_the_requests_of_the_previous_clients_work_but_are_not_documented(http, send):
-    def post(path, **body):
-        return http.post(f"/v1/{path}", json=body).raise_for_status().json()
-
-    post("caches/default/put", key="k", value="v")
-    assert post("caches/default/get", key="k")["value"] == "v"
-    assert post("caches/default/delete", keys=["k"]) == {"count": 1}
-    assert post("queues/former/messages")["ids"] == [1]
-    send("QUEUE.SET former DELIVERIES 7")
-    assert http.get("/v1/queues/former").json()["settings"]["deliveries_max"] == 7
-    send("SET k v")
-    assert [
-        post(f"kv/k/touch?ttl=1h&when={when}")["count"]
-        for when in ("if_ending", "xx", "if_forever", "nx")
-    ] == [0, 0, 1, 0]
-
-    paths = http.get("/openapi.json").json()["paths"]
-    assert not {f"/v1/caches/{{region}}/{verb}" for verb in ("put", "get", "delete")} & set(paths)
-    assert "post" not in paths["/v1/queues/{queue}/messages"]
-    assert b"queue.set" not in send("COMMAND LIST")
+def test_the_former_routes_and_options_are_refused(http, send):
+    for path in "caches/default/put", "caches/default/get", "queues/former/messages":
+        assert http.post(f"/v1/{path}", json={"key": "k"}).status_code in (404, 405), path
+    assert http.post("/v1/kv/k/touch?ttl=1h&when=if_ending").status_code == 400
+    with pytest.raises(redis.ResponseError, match="unknown command"):
+        send("QUEUE.SET former DELIVERIES 7")
 
 
 def test_the_routes_for_backups_and_stream_workers_are_marked_as_internal(http):

@@ -10,7 +10,6 @@ clients had to pause for too long. docs/reference/upgrades.md explains the proce
 import argparse
 import contextlib
 import itertools
-import os
 import pathlib
 import random
 import signal
@@ -58,10 +57,8 @@ def build_previous_release(*targets):
             ["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=True
         ).stdout
         subprocess.run(["tar", "-x"], input=archive, cwd=tree, check=True)
-    # Releases are built with Debian's compiler. A later one may not accept their sources.
-    environment = {**os.environ, "CXX": "/usr/bin/c++"}
     for target in targets:
-        subprocess.run(["./dev", "build", target], cwd=tree, env=environment, check=True)
+        subprocess.run(["./dev", "build", target], cwd=tree, check=True)
     return tree / "build/release/quorate"
 
 

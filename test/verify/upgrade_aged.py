@@ -60,7 +60,7 @@ class Queues:
                 for number in range(self.COUNT)
             ],
         )
-        run_pipeline(node, [("QUEUE.SET", "configured", "DELIVERIES", 7)])
+        run_pipeline(node, [("QUEUE.CONFIGURE", "configured", "DELIVERIES", 7)])
 
     def check_stored(self, connection):
         expect("the configured queue", connection.call("QUEUE.PEEK", "configured"), [])
@@ -89,7 +89,7 @@ class SpilledMessages:
 
 
 class Fences:
-    """In databases 1 to 15, level 4 has kept the fences of HTTP and of Redis commands apart."""
+    """Fences that were set through Redis commands and through HTTP, in one database."""
 
     COUNT, TOKEN = 2_000, 5
     SAMPLES = range(0, COUNT, 100)

@@ -391,7 +391,7 @@ test('queues: a message is sent, found and read whole, and the charts show it', 
   await page.getByRole('dialog').getByText('type: Invoice').waitFor()
   const { messages } = await node.ask('/v1/queues/letters/consume', { json: { limit: 2 } })
   assert.deepEqual(messages.map(({ body, key, deliveries }) => [body, key, deliveries]), [['first', undefined, 1], ['dear ada', 'ada', 1]])
-  const sending = setInterval(() => node.ask('/v1/queues/letters/messages', { method: 'POST', body: 'x' }).catch(() => {}), 200).unref()
+  const sending = setInterval(() => node.ask('/v1/queues/letters/produce', { json: { messages: [{ body: 'x' }] } }).catch(() => {}), 200).unref()
   await page.getByRole('figure', { name: /^In per second: [\d.]*[1-9]/ }).waitFor()
   clearInterval(sending)
 })

@@ -243,8 +243,7 @@ std::string stop_blocker(const jobs::JobDetails& job) {
     return "another try to stop it in Flink";
   }
   if (job.job_status.worker.empty()) {
-    return str_format("a worker of the pool {}, of release 0.4.0 or later, to stop it in Flink",
-                      escape_for_terminal(job.pool));
+    return str_format("a worker of the pool {} to stop it in Flink", escape_for_terminal(job.pool));
   }
   return "Flink to stop it with a savepoint";
 }

@@ -107,11 +107,7 @@ constexpr MetricColumnSpec kColumns[] = {
      },
      Unit::kBytes},
     {"cpu", "cpu_percent",
-     [](const MonitoredNode& n) {
-       // A node of 0.3.0 exports only the second metric.
-       return rate(n, "quorate_process_cpu_seconds_total") * 100 +
-              rate(n, "quorate_process_cpu_micros_total") / 10'000;
-     },
+     [](const MonitoredNode& n) { return rate(n, "quorate_process_cpu_seconds_total") * 100; },
      Unit::kPercent},
 };
 

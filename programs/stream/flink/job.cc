@@ -707,13 +707,7 @@ Status FlinkAttempt::commit_run_record() {
       .last_error = std::string_view(error).substr(0, limits::kStreamErrorBytesMax),
       .failures = failures_,
       .is_status_only = !has_new_checkpoint_};
-  Status status = send_until_known(client_, commit);
-  if (may_lack_format_level(status)) {
-    commit.failures = 0;
-    commit.is_status_only = false;
-    status = send_until_known(client_, commit);
-  }
-  RETURN_IF_ERROR(status);
+  RETURN_IF_ERROR(send_until_known(client_, commit));
   has_new_checkpoint_ = false;
   ++checkpoint_number_;
   return Status::success();

@@ -146,9 +146,6 @@ constexpr auto kHeartbeatInterval = kLeaseTtl / 5;
 constexpr auto kGracefulStopTimeout = std::chrono::seconds(15);
 // How long a STREAM.TAKE request waits for a job. It must be shorter than the client's timeout.
 constexpr auto kLeasePollTimeout = std::chrono::milliseconds(1000);
-// Until its upgrade is finalized, a cluster refuses LeaseJobs::can_stop. The worker tries it again
-// after this time.
-constexpr auto kLevelCheckInterval = std::chrono::seconds(5);
 constexpr auto kCleanInterval = std::chrono::seconds(10);
 // The memory of each job is measured this often. A job can exceed its limit by as much as it
 // allocates in this time.
@@ -212,11 +209,6 @@ void Worker::request_jobs() {
   if (pending_lease_.has_value() && pending_lease_->ready()) {
     const auto leased = pending_lease_->wait();
     pending_lease_.reset();
-    if (may_lack_format_level(leased.status()) && Clock::now() >= next_level_check_at_) {
-      next_level_check_at_ = Clock::now() + kLevelCheckInterval;
-      next_lease_at_ = {};
-      return;
-    }
     if (!leased.ok()) {
       log_line("cannot take jobs: " + leased.status().message());
       next_lease_at_ = Clock::now() + kLeasePollTimeout;
@@ -240,7 +232,7 @@ void Worker::request_jobs() {
     const bool is_full = jobs_.size() >= options_.slots;
     const verbs::LeaseJobs request = {options_.name, options_.pool, options_.slots,
                                       Duration::millis(kLeaseTtl.count()),
-                                      Clock::now() >= next_level_check_at_};
+                                      /*can_stop=*/true};
     pending_lease_ = send_request(*lease_client_, request,
                                   Duration::millis(is_full ? 0 : kLeasePollTimeout.count()));
     next_lease_at_ = Clock::now() + (is_full ? kHeartbeatInterval : Clock::duration());

@@ -118,12 +118,11 @@ class Worker {
   const std::unique_ptr<Client> lease_client_;
   std::optional<wire::PendingCall<verbs::LeaseJobs>> pending_lease_;
   std::optional<wire::PendingCall<verbs::Heartbeat>> pending_heartbeat_;
-  Clock::time_point heartbeat_at_;         // when the last heartbeat was sent
-  Clock::time_point next_lease_at_;        // earliest time of the next STREAM.TAKE
-  Clock::time_point next_level_check_at_;  // until then, STREAM.TAKE has the form of 0.3.0
-  Process spare_process_;                  // a process started in advance for the next job
-  Clock::time_point next_spare_at_;        // earliest time to start another spare
-  std::map<uint64_t, RunningJob> jobs_;    // by token
+  Clock::time_point heartbeat_at_;       // when the last heartbeat was sent
+  Clock::time_point next_lease_at_;      // earliest time of the next STREAM.TAKE
+  Process spare_process_;                // a process started in advance for the next job
+  Clock::time_point next_spare_at_;      // earliest time to start another spare
+  std::map<uint64_t, RunningJob> jobs_;  // by token
 
   // Detects lost responses to STREAM.TAKE. Maps the token of each job that the cluster has assigned
   // to this worker to the time since which it is missing here. After a while, the worker returns

@@ -144,14 +144,6 @@ class Api {
   template <class F>
   void propose_redis_batch(GroupId group, const RedisBatch& command, const WriteOptions& options,
                            F&& done) {
-    // The leader checks this itself, unless its release is older than this format level.
-    constexpr uint8_t kLeaderChecksLevel = 5;
-    if (proposer_.active_level() < kLeaderChecksLevel) {
-      if (const Status status = command.check_supported(); !status.ok()) {
-        return done(Result<RedisBatchResult>(Status(Code::kInvalidArgument, status.message())),
-                    AnswerOrigin{});
-      }
-    }
     if (proposer_.is_clock_skewed() && !command.is_clock_skewed) {
       RedisBatch marked_batch = command;
       marked_batch.is_clock_skewed = true;

@@ -206,7 +206,7 @@ TEST_F(WatchOverHttp, a_touch_can_be_conditional_on_the_current_expiry_time) {
   put("k?ttl=10s", "v");
   EXPECT_NE(send(Method::kPost, "/v1/kv/k/touch?ttl=5s&when=gt").body.find("\"count\":0"),
             std::string::npos);
-  EXPECT_NE(send(Method::kPost, "/v1/kv/k/touch?ttl=5s&when=if_sooner").body.find("\"count\":1"),
+  EXPECT_NE(send(Method::kPost, "/v1/kv/k/touch?ttl=5s&when=lt").body.find("\"count\":1"),
             std::string::npos);
   EXPECT_EQ(send(Method::kPost, "/v1/kv/k/touch?ttl=5s&when=never").status, 400);
 }

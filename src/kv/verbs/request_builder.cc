@@ -74,12 +74,9 @@ void RequestBuilder::read_field(const Field& field, Duration& duration) {
 
 void RequestBuilder::read_field(const Field& field, Touch::TtlCondition& when) {
   const auto& names = kNamesOf<Touch::TtlCondition>;
-  // Clients of 0.3.0 send these names.
-  constexpr std::string_view kFormerNames[] = {"always", "if_forever", "if_ending", "if_later",
-                                               "if_sooner"};
   const std::string_view word = source_.text(field).value_or("always");
   for (size_t at = 0; at < names.size(); ++at) {
-    if (word == names[at] || word == kFormerNames[at]) {
+    if (word == names[at]) {
       when = static_cast<Touch::TtlCondition>(at);
       return;
     }

@@ -49,6 +49,14 @@ constexpr int kFailoverElectionTimeouts = 4;
 // reports this for at least this long, so that a polling client notices the data loss.
 constexpr Duration kReplacementReportTime = Duration::seconds(10);
 
+Status lost_snapshot_error(GroupId group) {
+  return Status(
+      Code::kCorrupted,
+      str_format("no snapshot of group {} can be read, and no other node has its state; the files "
+                 "were left as they are: restore a copy of the data directory, or restore a backup",
+                 group));
+}
+
 }  // namespace
 
 void Replicas::create(std::span<const GroupId> group_ids) {
@@ -850,12 +858,7 @@ Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
     }
   } else if (!log.compacted.none()) {
     if (is_only_member(replicas_.find(GroupId(0)), options_.id)) {
-      return Status(
-          Code::kCorrupted,
-          str_format(
-              "no snapshot of group {} can be read, and no other node has its state; the files "
-              "were left as they are: restore a copy of the data directory, or restore a backup",
-              log.group));
+      return lost_snapshot_error(log.group);
     }
     discard_group(log);
     restored.last = Index();

@@ -126,28 +126,16 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
   Reader reader(heartbeat);
   (void)reader.raw(rpc::LivenessTracker::kHeartbeatBytes + ClusterClock::kReadingBytes);
   HeartbeatReport report;
-  report.flush_time = report.sync_time = Duration::micros(reader.u32());
+  report.flush_time = Duration::micros(reader.u32());
   report.is_behind = reader.boolean();
   report.is_short_of_disk = reader.boolean();
-  if (reader.remaining() > 0) {
-    report.write_rate_max = reader.varint();
-    report.memory = {reader.varint(), reader.boolean()};
-  }
-  if (reader.remaining() > 0) {
-    report.timestamp_skew = static_cast<HeartbeatReport::TimestampSkew>(reader.u8());
-  }
-  if (reader.remaining() > 0) {
-    report.live_peers = reader.varint();
-  }
-  if (reader.remaining() > 0) {
-    report.sync_time = Duration::micros(reader.u32());
-  }
-  if (reader.remaining() > 0) {
-    report.has_location = reader.boolean();
-  }
-  if (reader.remaining() > 0) {  // release 0.3.0 does not send it
-    report.memory.refuses_producers = reader.boolean();
-  }
+  report.write_rate_max = reader.varint();
+  report.memory = {reader.varint(), reader.boolean()};
+  report.timestamp_skew = static_cast<HeartbeatReport::TimestampSkew>(reader.u8());
+  report.live_peers = reader.varint();
+  report.sync_time = Duration::micros(reader.u32());
+  report.has_location = reader.boolean();
+  report.memory.refuses_producers = reader.boolean();
   if (reader.ok()) {
     reports_[from] = report;
   }

@@ -34,7 +34,7 @@ constexpr size_t kVersionFileBytesMax = 100;
 Status old_level_error(uint8_t level) {
   return Status(Code::kCorrupted,
                 str_format("the cluster's active format level is {}, and this release needs level "
-                           "{}; the data is unchanged: run release 0.3.0 on all nodes, then "
+                           "{}; the data is unchanged: run release 0.4.0 on all nodes, then "
                            "'quorate cluster upgrade finalize', and then this release",
                            level, kPreviousReleaseLevel));
 }

@@ -27,7 +27,7 @@ namespace quorate::node {
 
 // The format level of the previous release. A cluster must have activated it before this release
 // runs there, so only the code that applies log entries or reads records handles lower levels.
-inline constexpr uint8_t kPreviousReleaseLevel = 4;
+inline constexpr uint8_t kPreviousReleaseLevel = 5;
 
 // Returns an error that says how to upgrade a cluster whose active `level` is too low.
 [[nodiscard]] Status old_level_error(uint8_t level);

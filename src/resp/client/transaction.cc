@@ -304,7 +304,8 @@ std::string report_abort(Client& client, const std::string& first_error) {
 }
 
 // True if EXEC fails at once, or if its transaction can join the next batch of its group. A node
-// that is short of memory refuses a whole batch for one command that adds data.
+// that is short of memory refuses a whole batch for one command that adds data, and a new node may
+// not know the active level yet.
 bool may_pipeline_exec(Client& client, Arguments) {
   const Transaction& transaction = client.transaction();
   if (transaction.state() != Transaction::State::kQueuing) {

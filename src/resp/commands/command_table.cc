@@ -127,10 +127,6 @@ CommandTable::CommandTable(Families families, Metrics* metrics, bool has_data_co
       add_data_command(*command);
     }
   }
-  // The C++ client and the stream worker of 0.3.0 send this name. COMMAND does not list it.
-  if (Entry* const entry = find("queue.configure")) {
-    by_name_.emplace("queue.set", entry);
-  }
   std::sort(commands_.begin(), commands_.end(),
             [](const Entry* left, const Entry* right) { return left->name < right->name; });
 }

@@ -54,7 +54,6 @@ std::string encode_objects_message(const Message& message) {
   return bytes;
 }
 
-// A node of release 0.3.0 does not know the request, and responds with its NodeSample.
 void merge_report(ObjectReport& total, const Status& status, std::string_view bytes) {
   ObjectReport report;
   if (status.ok() && bytes.starts_with(static_cast<char>(kObjectsRequestTag)) &&

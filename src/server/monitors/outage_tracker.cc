@@ -30,7 +30,6 @@ void OutageTracker::poll(const meta::ClusterMap& map) {
   }
   const auto add_response = [](Survey& survey, const Status& status, std::string_view response) {
     Reader reader(response);
-    // A node of 0.3.0 responds with a sample.
     if (!status.ok() || reader.u8() != kLeadersRequestTag) {
       survey.is_complete = false;
       return;

@@ -10,8 +10,6 @@
 namespace quorate::server {
 namespace {
 
-// The first format level whose releases can all spill the values of keys.
-constexpr uint8_t kSpillLevel = 5;
 // The default spill limit, as a multiple of the memory limit.
 constexpr uint64_t kSpillLimitFactor = 10;
 constexpr Duration kSpillRetryInterval = Duration::seconds(1);
@@ -78,11 +76,6 @@ uint64_t SpillMonitor::measure(const std::vector<GroupId>& groups) {
       spilled_bytes_ += keys->spilled_bytes();
     }
   }
-  // A restore in progress may exceed the spill limit, but the previous release must be able to load
-  // it.
-  if (deps_.node.active_level() < kSpillLevel) {
-    spilled_bytes_ = deps_.budget.blocks.file_bytes;
-  }
   return excess_of(all_bytes, spilled_bytes_);
 }
 
@@ -90,9 +83,7 @@ uint64_t SpillMonitor::measure(const std::vector<GroupId>& groups) {
 // That would refuse the writes of the workers too, and not only those of the producers.
 void SpillMonitor::update_limit(uint64_t memory_bytes_max, uint64_t other_file_bytes) {
   const Config& config = deps_.config;
-  if (deps_.node.active_level() < kSpillLevel) {
-    spilled_bytes_max_ = 0;
-  } else if (config.spill_max.has_value()) {
+  if (config.spill_max.has_value()) {
     spilled_bytes_max_ = *config.spill_max / config.processes;
   } else {
     const uint64_t room = excess_of(disk_room_, memory_bytes_max + other_file_bytes);

@@ -10,9 +10,6 @@
 //
 // So the spill limit only refuses new writes, through the rules for memory. Values that are already
 // in the log, as in a replay or a transfer, spill beyond it, and then count as memory.
-//
-// Until an upgrade is finalized, the spill limit is zero, because the previous release could not
-// load a state that is larger than the memory.
 #pragma once
 
 #include <cstdint>

@@ -23,7 +23,7 @@ struct HandWrittenBindings {
 };
 constexpr HandWrittenBindings kHandWrittenBindings[] = {
     {http::bind_lock, resp::lock_resp_commands},
-    {http::bind_queue, resp::queue_resp_commands},
+    {nullptr, resp::queue_resp_commands},
     {http::bind_cache, resp::cache_resp_commands},
     {http::bind_task, resp::task_resp_commands},
 };
@@ -35,7 +35,9 @@ void bind_services(const http::ServiceDependencies& dependencies, http::Router& 
     http::bind_verbs(service, dependencies.clock, router);
   }
   for (const HandWrittenBindings& service : kHandWrittenBindings) {
-    service.bind(dependencies, router);
+    if (service.bind != nullptr) {
+      service.bind(dependencies, router);
+    }
   }
 }
 

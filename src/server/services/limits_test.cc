@@ -131,7 +131,7 @@ TEST(limits, each_declared_field_is_accepted_at_its_limit_and_refused_beyond_it)
   for (const verb::ServiceInfo& service : server::all_services()) {
     for (const verb::VerbInfo& verb : service.verbs()) {
       const std::vector<FieldInfo> fields = verb::fields_of(verb);
-      const verb::HttpRoute route = verb::http_route_of(service.name, verb);
+      const bool has_route = verb::has_generated_route(verb.verb);
       // A handwritten Redis command may take other arguments than its verb declares.
       const CommandTable::Entry* const entry = harness.frontend.context().table.find(
           std::string(service.name.singular) + "." + std::string(verb::command_name_of(verb.verb)));
@@ -141,7 +141,8 @@ TEST(limits, each_declared_field_is_accepted_at_its_limit_and_refused_beyond_it)
           continue;
         }
         const LimitCase limit_case{service, verb, fields, field, field.rule->max};
-        if (field.type != FieldType::kList || !route.is_query_parameter(field)) {
+        if (has_route && (field.type != FieldType::kList ||
+                          !verb::http_route_of(service.name, verb).is_query_parameter(field))) {
           by_http += expect_limit(limit_case, ask_by_http) ? 1 : 0;
         }
         by_words += has_words && expect_limit(limit_case, ask_by_words) ? 1 : 0;

@@ -58,11 +58,10 @@ struct Put {
   static constexpr Verb kVerb = {
       .name = "put",
       .text = "Store a value. Once the request has succeeded, no node serves the old value.",
-      .http = "POST /v1/caches/{region}/put",
+      .http = "-",
       .reply_field = "ok",
       .cli_text = "stored",
-      .hooks = {.need = true},
-      .audience = verb::Audience::kPreviousRelease};
+      .hooks = {.need = true}};
   std::string_view region = {};
   std::string_view key = {};
   std::string_view value = {};
@@ -291,10 +290,9 @@ struct Get {
   static constexpr Verb kVerb = {
       .name = "get",
       .text = "Return the current value, from the node's memory if it is cached there.",
-      .http = "POST /v1/caches/{region}/get",
+      .http = "-",
       .reply_field = "value",
-      .hooks = {.need = true},
-      .audience = verb::Audience::kPreviousRelease};
+      .hooks = {.need = true}};
   std::string_view region = {};
   std::string_view key = {};
   static void fields(auto& self, auto& io) {

@@ -102,12 +102,6 @@ struct Assignment {
 // Returns true if the job was cancelled, and must be stopped in Flink. Fails as check_assignment().
 [[nodiscard]] Result<bool> is_job_stopping(Client& client, const Assignment& assignment);
 
-// Returns true if the cluster may have refused a request because its upgrade is not finalized. A
-// node of 0.3.0 does not know the new fields, and a later one knows that their level is not active.
-[[nodiscard]] inline bool may_lack_format_level(const Status& status) {
-  return status.code() == Code::kInvalidArgument || status.code() == Code::kPreconditionFailed;
-}
-
 // Returns the fencing token that this attempt attaches to its reads and writes in the cluster. Each
 // new attempt of a job gets a higher token. Once the cluster has seen a higher token, it rejects
 // the requests of older attempts.

@@ -25,7 +25,7 @@ public final class Format implements DeserializationFormatFactory, Serialization
   /** The same number as kLibraryVersion in flink/tables.cc. */
   private static final int LIBRARY_VERSION = 3;
   /** That of the previous release, whose workers may still submit jobs during an upgrade. */
-  private static final int LIBRARY_VERSION_MIN = 2;
+  private static final int LIBRARY_VERSION_MIN = 3;
 
   private static final ConfigOption<Integer> VERSION =
       ConfigOptions.key("version").intType().noDefaultValue();

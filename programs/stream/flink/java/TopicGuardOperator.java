@@ -28,7 +28,7 @@ final class TopicGuardOperator extends AbstractStreamOperator<RowData>
   private static final long serialVersionUID = 1;
 
   private final HashMap<String, Object> settings;
-  private final String topic;  // null for a worker of 0.3.0, which only keeps the state
+  private final String topic;
   private transient ListState<String> savedIds;
   private transient boolean isChecked;
 
@@ -71,8 +71,7 @@ final class TopicGuardOperator extends AbstractStreamOperator<RowData>
 
   @Override
   public void open() throws Exception {
-    isChecked = topic == null;
-    if (!isChecked && savedIds.get().iterator().hasNext()) {
+    if (savedIds.get().iterator().hasNext()) {
       checkId();
     }
   }

@@ -96,24 +96,12 @@ constexpr RouteDefinition<RouteContext> kRoutes[] = {
      remove},
 };
 
-// Clients of 0.3.0 call delete_many by this name.
-void add_former_delete_route(Router& router) {
-  Router::Route& route =
-      *router.find(Method::kPost, *parse_target("/v1/caches/default/delete_many")).route;
-  RouteDoc doc = only_for(verb::Audience::kPreviousRelease, route.doc);
-  doc.pattern = "/v1/caches/{region}/delete";
-  router.add(doc, [&route](const Request& request, Responder responder) {
-    route.handler(request, std::move(responder));
-  });
-}
-
 }  // namespace
 
 void bind_cache(const ServiceDependencies& dependencies, Router& router) {
   cache::Caches& caches = verb::api_of<cache::Verbs>(dependencies.services);
   add_routes(kRoutes, std::make_shared<RouteContext>(RouteContext{caches, dependencies.clock}),
              state::ServiceId::kCache, router);
-  add_former_delete_route(router);
 }
 
 }  // namespace quorate::http

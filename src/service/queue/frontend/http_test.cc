@@ -11,7 +11,6 @@
 #include "http/bind_verbs.h"
 #include "http/testing.h"
 #include "listener/testing.h"
-#include "service/queue/frontend/protocols.h"
 #include "service/queue/state.h"
 #include "state/one_group_test.h"
 
@@ -22,14 +21,13 @@ std::unique_ptr<state::AnyMachine> make() {
   return state::make_machine_adapter<service::queue::State>();
 }
 
+constexpr char kOneMessage[] = R"({"messages":[{"body":"x"}]})";
+
 bool has(const Response& response, std::string_view part) { return response.body.contains(part); }
 
 class QueuesOverHttp : public ::testing::Test {
  protected:
-  QueuesOverHttp() {
-    bind_verbs(any_, clock_, router_);
-    bind_queue({{&any_, 1}, clock_, timer_}, router_);
-  }
+  QueuesOverHttp() { bind_verbs(any_, clock_, router_); }
 
   Response say(Method method, std::string target, std::string body = {}, TestHeaders headers = {}) {
     return send_test_request(router_, method, std::move(target), std::move(body),
@@ -43,15 +41,16 @@ class QueuesOverHttp : public ::testing::Test {
 
   state::OneGroup group_{state::ServiceId::kQueue, make};
   listener::FakeClock clock_{group_.now};
-  listener::ManualTimer timer_;
   verb::Api<service::queue::State> api_{group_};
   verb::AnyApi any_{api_};
   Router router_;
 };
 
 TEST_F(QueuesOverHttp, a_message_can_be_produced_consumed_and_acknowledged) {
-  EXPECT_EQ(post("jobs/a/messages?key=user-7&priority=3", "resize 4711").body,
-            "{\"ids\":[1],\"known\":0}\n");
+  EXPECT_EQ(
+      post("jobs/a/produce", R"({"messages":[{"body":"resize 4711","key":"user-7","priority":3}]})")
+          .body,
+      "{\"ids\":[1],\"known\":0}\n");
   EXPECT_EQ(post("jobs/a/consume", R"({"lease":"9s"})").body,
             R"({"messages":[{"receipt":"1-1-1","id":1,"body":"resize 4711","key":"user-7",)"
             R"("priority":3,"deliveries":1,"produced_at_ms":1000}],"lease_end_ms":10000,)"
@@ -96,7 +95,7 @@ TEST_F(QueuesOverHttp, a_long_poll_returns_when_a_message_arrives) {
   const auto waiting =
       start_test_request(router_, Method::kPost, "/v1/queues/q/consume", R"({"wait":"20s"})");
   EXPECT_FALSE(waiting->has_responded);
-  post("q/messages", "x");
+  post("q/produce", kOneMessage);
   group_.tell();
   ASSERT_TRUE(waiting->has_responded);
   EXPECT_TRUE(has(waiting->sent_response, R"("body":"x")"));
@@ -117,7 +116,7 @@ TEST_F(QueuesOverHttp, a_client_that_disconnects_consumes_no_message) {
 }
 
 TEST_F(QueuesOverHttp, a_late_acknowledgement_is_refused_under_a_fence) {
-  post("q/messages", "x");
+  post("q/produce", kOneMessage);
   post("q/consume?fence=leader=33", R"({"lease":"1s"})");
   group_.now = group_.now + Duration::seconds(1);
   group_.run_due();
@@ -134,7 +133,7 @@ TEST_F(QueuesOverHttp, a_queue_is_made_changed_listed_and_removed) {
             "{\"created\":true}\n");
   EXPECT_EQ(say(Method::kPut, "/v1/queues/q", R"({"deliveries_max":1,"paused":false})").body,
             "{\"created\":false}\n");
-  post("q/messages", "x");
+  post("q/produce", kOneMessage);
   EXPECT_EQ(get("/q").body,
             R"({"settings":{"lease_ms":60000,"deliveries_max":1,"ttl_ms":0,)"
             R"("dedup_window_ms":300000,"messages_max":0,"bytes_max":0,"drops_oldest":false,)"
@@ -167,8 +166,9 @@ TEST_F(QueuesOverHttp, an_invalid_request_is_refused_and_changes_nothing) {
       {post("q/produce", R"({"messages":["x"]})"), 400, "must be an object"},
       {post("q/produce", R"({"messages":[{"text":"x"}]})"), 400, "unknown field 'text'"},
       {post("q/produce", R"({"messages":[{"headers":{"a":1}}]})"), 400, "must be a string"},
-      {post("q/messages?priority=10", "x"), 400, "'messages[0].priority' must be from 0 to 9"},
-      {post("q/messages?prio=1", "x"), 400, "unknown query parameter 'prio'"},
+      {post("q/produce", R"({"messages":[{"body":"x","priority":10}]})"), 400,
+       "'messages[0].priority' must be from 0 to 9"},
+      {post("q/produce?prio=1", kOneMessage), 400, "unknown query parameter 'prio'"},
       {post("q/consume", R"({"limit":0})"), 400, "'limit' must be from 1 to 10000"},
       {post("q/ack", R"({"receipts":["x"]})"), 400, "a receipt must look like"},
       {post("q/ack", R"({"receipts":[7]})"), 400, "each of 'receipts' must be a string"},
