@@ -90,7 +90,7 @@ PARTS = {
         r"^FAILED bench (\w+)",
         "./dev bench {} --quick",
     ),
-    "cost": Part("no request may cost 5 % more than it did", "./dev bench cost"),
+    "cost": Part("no request may cost 2 % more than in the last release", "./dev bench cost"),
     "commands": Part(
         "no Redis command may cost much more than in Valkey, at any size",
         "./dev bench commands",

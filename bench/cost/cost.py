@@ -2,9 +2,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """./dev bench cost: counts the instructions and allocations that one node needs per request.
 
-The node runs under callgrind, which counts user-space instructions, so other load barely affects
-the results. One client sends one request at a time. The run fails if a result is more than 5 %
-above its value in bench/cost/cost.json.
+The node runs under callgrind, which counts user-space instructions. Its clocks stand still, so no
+timer fires, and the counts do not depend on the speed of the host. One client sends one request at
+a time. The run fails if a count is more than 2 % above that of the previous release, which it
+builds with the same compiler.
 """
 
 import argparse
@@ -12,7 +13,6 @@ import collections
 import http.client
 import json
 import pathlib
-import platform
 import re
 import socket
 import subprocess
@@ -21,14 +21,15 @@ import tempfile
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis")]
+sys.path += [str(ROOT / "test" / folder) for folder in ("support", "redis", "verify")]
 
-from cluster import Cluster  # noqa: E402
-from redis_servers import connect  # noqa: E402
+import machine
+from cluster import BINARY, Cluster
+from redis_servers import connect
+from upgrade import build_previous_release
 
-COMMITTED = ROOT / "bench/cost/cost.json"
-GROWTH_MAX = 1.05
-ROUNDS = 3  # the minimum is reported, since timers and snapshots only add work
+GROWTH_MAX = 1.02
+ROUNDS = 3  # the minimum is reported, since a new log segment only adds work
 VALUE = "v" * 100
 BULK_KEYS = 500
 PIPELINE = 16
@@ -41,23 +42,8 @@ ALLOCATORS = {
     "operator new",
     "operator new[]",
 }  # jemalloc's operators do not call malloc
-# These functions run periodically, so a slower machine would count more calls per request.
-PERIODIC = [
-    "quorate::server::Console::publish*",
-    "quorate::server::Console::sample*",
-    "quorate::server::NodeRuntime::watch*",
-    "quorate::node::Node::tick*",
-]
-# Each timer costs a loop iteration. These settings make heartbeats rare, and let the node finish
-# preparing the next log segment early.
-SETTINGS = {
-    "storage.engine": "plain",
-    "storage.segment_bytes": "4MiB",
-    "consensus.election_timeout_min": "4s",
-    "consensus.election_timeout_max": "5s",
-    "consensus.heartbeat_interval": "500ms",
-    "consensus.lease": "3s",
-}
+# With small segments, the node finishes preparing the next one early.
+SETTINGS = {"storage.engine": "plain", "storage.segment_bytes": "4MiB"}
 # A request costs fewer instructions if it arrives before the node sleeps. This pause makes the node
 # sleep every time.
 PAUSE = 0.001
@@ -153,8 +139,7 @@ ROWS = {
 def read_profile(path):
     """Returns the numbers of instructions and allocations in a callgrind output file.
 
-    Its call counts include the PERIODIC functions, but its instruction counts do not. Allocations
-    are therefore counted as executions of the first instruction of an allocator.
+    Allocations are counted as executions of the first instruction of an allocator.
     """
     text = path.read_text(errors="replace")
     entries = {
@@ -195,9 +180,13 @@ def measure(node, requests, name, folder):
     }
 
 
-def measure_all(names, folder):
+def measure_all(binary, names, folder):
     with Cluster(folder / "cluster", 1, SETTINGS) as cluster:
         node = cluster.nodes[1]
+        node.binary = str(binary)
+        cluster.start()  # time must pass to found the cluster
+        node.stop()
+        machine.Machine(node, machine.build(folder)).stop_clocks()
         node.wrapper = [
             "valgrind",
             "--tool=callgrind",
@@ -205,8 +194,6 @@ def measure_all(names, folder):
             "--compress-pos=no",
             "--dump-instr=yes",
             "--dump-line=no",
-            *(f"--toggle-collect={name}" for name in PERIODIC),
-            "--collect-atstart=yes",
             f"--callgrind-out-file={folder}/profile",
         ]
         cluster.start()
@@ -214,17 +201,16 @@ def measure_all(names, folder):
         return {name: measure(node, requests, name, folder) for name in names}
 
 
-def report(figures, committed):
+def report(figures, baseline):
     """Prints the table, and returns the results that exceed their limit."""
     grown = []
-    print(f"{'':36}{'instructions':>21}{'allocations':>21}")
+    print(f"{'(in brackets: against the baseline)':36}{'instructions':>22}{'allocations':>22}")
     for name, row in figures.items():
         line = f"{ROWS[name].about:36}"
         for figure, value in row.items():
-            before = committed.get(name, {}).get(figure)
-            line += f"{value:13,.1f} " + (f"({value / before:4.2f}) " if before else " " * 7)
-            # Timers add a fraction of an allocation to each request.
-            if before is not None and value > before * GROWTH_MAX + 0.5:
+            before = baseline[name][figure]
+            line += f"{value:13,.1f} " + (f"({value / before:5.3f}) " if before else " " * 8)
+            if value > before * GROWTH_MAX:
                 grown.append(f"{name}: {value:,} {figure} instead of {before:,}")
         print(line)
     return grown
@@ -232,31 +218,23 @@ def report(figures, committed):
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench cost", description=__doc__)
-    parser.add_argument(
-        "--write", action="store_true", help="store the results in bench/cost/cost.json"
-    )
+    parser.add_argument("--old", type=pathlib.Path, help="the server of the previous release")
     parser.add_argument("--without", default="", metavar="ROW,ROW", help=", ".join(ROWS))
     parser.add_argument(
         "--profiles",
         type=pathlib.Path,
         metavar="FOLDER",
-        help="save each row's profile in FOLDER, for callgrind_annotate",
+        help="save each row's profiles in FOLDER/old and FOLDER/new, for callgrind_annotate",
     )
     options = parser.parse_args()
+    names = [name for name in ROWS if name not in options.without.split(",")]
+    old = options.old.resolve() if options.old else build_previous_release("release")
     with tempfile.TemporaryDirectory() as scratch:
         folder = (options.profiles or pathlib.Path(scratch)).resolve()
-        figures = measure_all(
-            [name for name in ROWS if name not in options.without.split(",")], folder
-        )
-    machines = json.loads(COMMITTED.read_text())
-    grown = report(figures, machines.get(platform.machine(), {}))
-    if options.write:
-        machines.setdefault(platform.machine(), {}).update(figures)
-        COMMITTED.write_text(json.dumps(machines, indent=1) + "\n")
-    elif platform.machine() not in machines:
-        sys.exit(f"bench cost: cost.json has nothing for {platform.machine()}; use --write")
-    elif grown:
-        sys.exit("bench cost: more than 5 % above bench/cost/cost.json:\n  " + "\n  ".join(grown))
+        baseline = measure_all(old, names, folder / "old")
+        figures = measure_all(BINARY, names, folder / "new")
+    if grown := report(figures, baseline):
+        sys.exit("bench cost: more than 2 % above the baseline:\n  " + "\n  ".join(grown))
 
 
 if __name__ == "__main__":

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Simulates a wrong wall clock, a slow disk or a system suspend for a single process.
+"""Simulates a wrong or stopped clock, a slow disk or a system suspend for a single process.
 
 A preloaded library (shims/machine.c) intercepts the calls to the C library.
 """
@@ -11,6 +11,7 @@ import shutil
 import struct
 import subprocess
 import tempfile
+import time
 
 import pytest
 
@@ -58,9 +59,9 @@ class Machine:
 
     def __init__(self, node, shim):
         path = node.directory / "machine"
-        path.write_bytes(bytes(40))
+        path.write_bytes(bytes(56))
         with open(path, "r+b") as file:
-            self.control = mmap.mmap(file.fileno(), 40)
+            self.control = mmap.mmap(file.fileno(), 56)
         node.environment.update(LD_PRELOAD=str(shim), SHIM_CONTROL=str(path))
 
     def set_clock_ahead(self, seconds):
@@ -76,6 +77,13 @@ class Machine:
     def sleep(self, seconds):
         """Sets the total time spent in suspend. The clocks report it as they do on Linux."""
         self.control[16:24] = struct.pack("<q", int(seconds * 1_000_000))
+
+    def stop_clocks(self):
+        """From now on, no time passes for the process, so its timers never fire."""
+        clocks = time.CLOCK_BOOTTIME, time.CLOCK_REALTIME
+        self.control[40:56] = struct.pack(
+            "<qq", *(time.clock_gettime_ns(c) // 1000 for c in clocks)
+        )
 
     def make_syncs_fail(self, fail=True):
         """Makes fsync() fail. Nodes call it only for directories."""

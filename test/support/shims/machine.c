@@ -3,7 +3,8 @@
  * makes each sync of a file take longer, and has slept, by what the control file says at that
  * moment: three 64-bit numbers, microseconds. The file is SHIM_CONTROL. While the fourth number is
  * not 0, fsync() fails. The fifth is added to each read of a mapped file that misses the page cache;
- * nothing is read ahead then, which is the worst case.
+ * nothing is read ahead then, which is the worst case. If the sixth and seventh are not 0, the
+ * boot clock and the wall clock stand still at these values, and no timer fires.
  *
  * Syncs that the process waits for are waited for longer. Those that io_uring does beside it end in
  * time, and the process hears of it later, while it goes on with other things.
@@ -29,6 +30,8 @@ struct control {
   volatile int64_t slept_us;
   volatile int64_t syncs_fail;
   volatile int64_t read_takes_us;
+  volatile int64_t stopped_boot_us;
+  volatile int64_t stopped_wall_us;
 };
 
 static struct control none;
@@ -52,6 +55,13 @@ int clock_gettime(clockid_t clock, struct timespec* time) {
   if (real == NULL) {
     real = (int (*)(clockid_t, struct timespec*))dlsym(RTLD_NEXT, "clock_gettime");
   }
+  const int64_t stopped = clock == CLOCK_REALTIME   ? control->stopped_wall_us
+                          : clock == CLOCK_BOOTTIME ? control->stopped_boot_us
+                                                    : 0;
+  if (stopped != 0) {
+    *time = (struct timespec){stopped / 1000000, stopped % 1000000 * 1000};
+    return 0;
+  }
   const int result = real(clock, time);
   const int64_t ahead = clock == CLOCK_REALTIME   ? control->wall_ahead_us
                         : clock == CLOCK_BOOTTIME ? control->slept_us
@@ -74,7 +84,10 @@ int timerfd_settime(int timer, int flags, const struct itimerspec* due, struct i
   struct itimerspec setting = *due;
   const int64_t nanos = due->it_value.tv_sec * 1000000000LL + due->it_value.tv_nsec;
   const int64_t slept = control->slept_us * 1000;
-  if ((flags & TFD_TIMER_ABSTIME) != 0 && nanos != 0) {
+  if (control->stopped_boot_us != 0 &&
+      ((flags & TFD_TIMER_ABSTIME) == 0 || nanos > control->stopped_boot_us * 1000)) {
+    setting.it_value = (struct timespec){0, 0};
+  } else if ((flags & TFD_TIMER_ABSTIME) != 0 && nanos != 0) {
     const int64_t unslept = nanos > slept ? nanos - slept : 1;
     setting.it_value = (struct timespec){unslept / 1000000000, unslept % 1000000000};
   }
