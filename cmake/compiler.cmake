@@ -16,7 +16,7 @@ option(QUORATE_JOIN "compile the sources of a layer as one" ON)
 #   warm  the other services, which are a small part of the work for their requests
 #   cold  commands, set-up and tests, in which no request spends its time
 set(QUORATE_WARM $<$<CONFIG:Release>:-O1>)
-set(QUORATE_COLD $<$<CONFIG:Release>:-Og> $<$<CONFIG:Release>:-g0>)
+set(QUORATE_COLD $<$<CONFIG:Release>:-Og>)
 # ./dev build optimized builds hot and warm code twice: to record a profile, and then with it.
 set(QUORATE_PROFILE "" CACHE STRING "record or use")
 option(QUORATE_HARDEN "use the hardening flags of Debian, as packages do" OFF)
@@ -27,14 +27,15 @@ add_compile_options(-Wall -Wextra -Wshadow -Wnon-virtual-dtor -Woverloaded-virtu
                     -Wold-style-cast -Wcast-qual -Winvalid-pch -fno-omit-frame-pointer)
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
   add_compile_options(-Wcast-align=strict)
-  # GCC 12 reports these on correct std::string and std::optional code; we rely on the sanitizers.
-  add_compile_options(-Wno-restrict -Wno-maybe-uninitialized -Wno-stringop-overflow
-                      -Wno-stringop-overread -Wno-array-bounds)
+  # These warnings depend on what the optimizer has inlined, so correct code can get them in one
+  # preset only. We rely on the sanitizers instead.
+  add_compile_options(-Wno-maybe-uninitialized -Wno-stringop-overflow -Wno-stringop-overread
+                      -Wno-array-bounds)
   # GCC collects its garbage from 128 MiB on, which costs time and hardly lowers its peak memory.
   add_compile_options(--param=ggc-min-heapsize=786432)
-  # Since GCC 13, -O2 implies these options. Code at a lower level needs them too, or the compiler
-  # rejects the precompiled headers.
-  if(CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 13 AND CMAKE_SYSTEM_PROCESSOR STREQUAL x86_64)
+  # -O2 implies these options. Code at a lower level needs them too, or the compiler rejects the
+  # precompiled headers.
+  if(CMAKE_SYSTEM_PROCESSOR STREQUAL x86_64)
     add_compile_options(-munroll-only-small-loops -mvzeroupper)
   endif()
 else()
@@ -86,6 +87,8 @@ if(QUORATE_PROFILE)
 endif()
 # Calls into shared libraries, such as memcpy and malloc, then need one jump less.
 add_compile_options(-fno-plt)
+# The embedded library can be linked into a shared library. Its objects are those of the server.
+add_compile_options(-fPIC -fno-semantic-interposition)
 if(QUORATE_MUTANTS)
   add_compile_definitions(QUORATE_MUTANTS=1)
 endif()

@@ -7,7 +7,7 @@ quorate_layer(server COLD
 
 # ---- protocols ----------------------------------------------------------------------------------
 
-quorate_layer(compat
+quorate_layer(compat WARM
   DEPENDS env state verb coherence kv ${services} service/stream/frontend http)
 set(protocols env verb kv/frontend listener http resp resp/protocol)
 foreach(service IN ITEMS service/task service/stream)
