@@ -18,7 +18,7 @@ import tempfile
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path += [str(ROOT / folder) for folder in ("bench", "test/support", "test/redis")]
+sys.path += [str(ROOT / folder) for folder in ("bench", "test/support", "test/redis/helpers")]
 
 import command_cases as cases  # noqa: E402
 from cluster import STEADY, Cluster  # noqa: E402

@@ -19,7 +19,7 @@ import threading
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis")]
+sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis/helpers")]
 
 from cluster import BINARY, Cluster  # noqa: E402
 from redis_servers import RedisProcess, connect, wait  # noqa: E402

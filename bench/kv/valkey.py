@@ -22,7 +22,7 @@ import sys
 import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis")]
+sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis/helpers")]
 
 from cluster import BINARY, STEADY, Cluster, free_port  # noqa: E402
 from redis_servers import RedisProcess, RootClient, connect, wait  # noqa: E402

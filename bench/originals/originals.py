@@ -27,7 +27,7 @@ sys.path += [
         "bench/streams",
         "examples",
         "test/support",
-        "test/streams",
+        "test/streams/helpers",
         "clients/python",
     )
 ]

@@ -23,7 +23,13 @@ import time
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 sys.path[:0] = [
     str(ROOT / folder)
-    for folder in ("bench/streams", "examples", "test/support", "test/streams", "clients/python")
+    for folder in (
+        "bench/streams",
+        "examples",
+        "test/support",
+        "test/streams/helpers",
+        "clients/python",
+    )
 ]
 
 import flink  # noqa: E402

@@ -18,7 +18,7 @@ import tarfile
 import tempfile
 
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path += [str(HERE.parent / folder) for folder in ("support", "redis")]
+sys.path += [str(HERE.parent / folder) for folder in ("support", "redis/helpers")]
 
 import pytest
 

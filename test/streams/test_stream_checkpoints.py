@@ -3,7 +3,6 @@
 
 import contextlib
 import json
-import pathlib
 import random
 import shutil
 import signal
@@ -14,7 +13,7 @@ import time
 import pytest
 
 from cluster import BINARY
-from stream_engine import ENGINE, NEEDS_ENGINE
+from stream_engine import ENGINE, NEEDS_ENGINE, TESTDATA
 
 pytestmark = NEEDS_ENGINE
 
@@ -234,7 +233,7 @@ def test_a_job_resumes_from_a_checkpoint_of_the_first_release(tmp_path):
             {row["k"]: row for row in changes},
         )
 
-    saved = pathlib.Path(__file__).with_name("release-0.1.0")
+    saved = TESTDATA / "release-0.1.0"
     resumed, fresh = (shutil.copytree(saved, tmp_path / name) for name in ("resumed", "fresh"))
     assert results_of(resumed, "--checkpoints", "state") == results_of(fresh)
     assert (resumed / "totals.json").read_text().startswith((saved / "totals.json").read_text())

@@ -17,7 +17,7 @@ from quorate import streams
 from quorate.shipping import source_of
 from stream_cluster import Workers, quorate, status
 from stream_edits import EDITS, edited_job, expected_rows
-from stream_engine import ENGINE, NEEDS_ENGINE, ROOT
+from stream_engine import ENGINE, NEEDS_ENGINE, TESTDATA, ROOT
 from stream_python import BEGIN
 from stream_redis import add, client, cluster
 from waiting import wait_until
@@ -416,7 +416,7 @@ def test_a_job_resumes_from_a_checkpoint_of_an_earlier_release(tmp_path, job):
         subprocess.run([ENGINE, "run", *options, "job.sql"], cwd=folder, check=True, timeout=120)
         return sorted(json.dumps(json.loads(line)) for line in (folder / "out.json").open())
 
-    saved = pathlib.Path(__file__).with_name(job)
+    saved = TESTDATA / job
     resumed, fresh = (shutil.copytree(saved, tmp_path / name) for name in ("resumed", "fresh"))
     assert results_of(resumed, "--checkpoints", "state") == results_of(fresh)
     assert (resumed / "out.json").read_text().startswith((saved / "out.json").read_text())
@@ -441,7 +441,7 @@ def test_a_checkpoint_with_an_old_plan_of_joins_is_refused_before_any_write(tmp_
             check=False,
         )
 
-    folder = shutil.copytree(pathlib.Path(__file__).with_name(job), tmp_path / "job")
+    folder = shutil.copytree(TESTDATA / job, tmp_path / "job")
     script = folder / "job.sql"
     script.write_text(script.read_text().replace("second = 40", "second = 100000"))
     before = files()
@@ -454,7 +454,7 @@ def test_a_checkpoint_with_an_old_plan_of_joins_is_refused_before_any_write(tmp_
 
 @pytest.mark.parametrize("queries, is_portable", [(1, True), (3, False)])
 def test_only_keyed_state_loads_with_another_duckdb(tmp_path, queries, is_portable):
-    saved = pathlib.Path(__file__).with_name("release-0.3.0") / "job.sql"
+    saved = TESTDATA / "release-0.3.0/job.sql"
     script = "INSERT".join(saved.read_text().split("INSERT")[: queries + 1])
     command = [ENGINE, "run", "--checkpoints", "state", "job.sql"]
     out = tmp_path / "out.json"

@@ -2,7 +2,7 @@
 """Jobs give the same rows in a real Apache Flink with two task managers.
 
 To run more random queries, with a first seed and a number of jobs:
-PYTHONPATH=test/support python test/streams/test_stream_flink.py SEED JOBS
+PYTHONPATH=test/support:test/streams/helpers python test/streams/test_stream_flink.py SEED JOBS
 """
 
 import collections

@@ -20,7 +20,7 @@ import time
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis")]
+sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis/helpers")]
 
 from endurance_report import Report
 from redis_flows import FRAMEWORKS

@@ -22,7 +22,9 @@ import uuid
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis", "clients/python")]
+sys.path += [
+    str(ROOT / folder) for folder in ("test/support", "test/redis/helpers", "clients/python")
+]
 
 import redis
 from cluster import BINARY, STOP_WITHIN, Cluster

@@ -23,7 +23,7 @@ import time
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis")]
+sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis/helpers")]
 
 import verify_report
 from cluster import BINARY

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// These tests cover what a comparison with Redis (test/redis/redis_random.py) cannot: time, rights
+// These tests cover what a comparison with Redis (redis_random.py) cannot: time, rights
 // and limits.
 #include <set>
 #include <sstream>

@@ -9,7 +9,7 @@ from usage import loop_seconds
 SECONDS_MAX = 10
 BLOCKED_SECONDS_MAX = 0.2
 EXTRA_BYTES_MAX = 1 << 30
-EXAMPLES = pathlib.Path(__file__).parents[1] / "fuzz/testdata/commands.list"
+EXAMPLES = pathlib.Path(__file__).parents[2] / "fuzz/testdata/commands.list"
 
 
 def expand(example, count):

@@ -12,7 +12,7 @@ import signal
 import subprocess
 import sys
 
-SOURCES = pathlib.Path(__file__).resolve().parent / "redis_programs"
+SOURCES = pathlib.Path(__file__).resolve().parents[1] / "redis_programs"
 CACHE = pathlib.Path(
     os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache", "quorate/redis-programs"
 )

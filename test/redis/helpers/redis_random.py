@@ -2,7 +2,7 @@
 """Sends the same random commands to Redis and to Quorate. It compares their replies, and at
 intervals their notifications and all their keys.
 
-    PYTHONPATH=test/support python test/redis/redis_random.py SEED COUNT [--family NAME]...
+    PYTHONPATH=test/support python test/redis/helpers/redis_random.py SEED COUNT [--family NAME]...
         [--port PORT]
 
 Each module redis_families*.py has FAMILIES, and CONTENTS with the steps that read a key of each

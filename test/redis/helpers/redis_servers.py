@@ -20,7 +20,7 @@ from client import Client
 from cluster import BINARY, STEADY, WITH_SENTINEL, Cluster, free_port
 from redis_flows import conda
 
-HAPROXY_FILE = pathlib.Path(__file__).resolve().parents[2] / "deploy/haproxy/haproxy.cfg"
+HAPROXY_FILE = pathlib.Path(__file__).resolve().parents[3] / "deploy/haproxy/haproxy.cfg"
 ROOT_TOKEN = "r" * 48
 # One partition, as by default, so that a script can use any keys. The rest saves processor time.
 SETTINGS = {"cluster.partitions": 1, "storage.segment_bytes": "4MiB"}

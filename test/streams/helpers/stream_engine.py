@@ -12,7 +12,8 @@ import pytest
 
 from cluster import BINARY
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+ROOT = pathlib.Path(__file__).resolve().parents[3]
+TESTDATA = ROOT / "test/streams/testdata"
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
 NEEDS_ENGINE = pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
 
