@@ -279,14 +279,14 @@ def table_of(results):
 
 def save_plot(image, path):
     """The plot is reproducible: the same results always give an identical file."""
-    import matplotlib  # pylint: disable=import-outside-toplevel  # the gate does not install it
+    import matplotlib  # the gate does not install it
 
     with matplotlib.rc_context({"svg.hashsalt": "quorate", "svg.fonttype": "none"}):
         image.savefig(path, metadata={"Date": None, "Creator": None})
 
 
 def draw_plot(results):
-    from matplotlib.figure import Figure  # pylint: disable=import-outside-toplevel
+    from matplotlib.figure import Figure
 
     rows = speed_rows(results)[::-1]
     labels, found = [f"{row['what']}\n{row['peer']}" for row in rows], list(map(ratios, rows))

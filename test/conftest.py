@@ -70,12 +70,13 @@ OPTIONAL_PROGRAMS = ("curl", "redis-cli", "redis-benchmark", "redis-server", "zs
 ASAN_OPTIONS = ":".join(
     [
         "verify_asan_link_order=0",  # allows the library that machine.py preloads
-        "handle_abort=1",  # GCC's UBSan writes only to stderr, so it aborts, and this reports the stack
+        # GCC's UBSan writes only to stderr, so it aborts, and this reports the stack.
+        "handle_abort=1",
         "detect_leaks=0",  # would double the time of each command; the unit tests look for leaks
-        "quarantine_size_mb=32",
+        "quarantine_size_mb=32",  # dozens of nodes run at once
         "malloc_context_size=8",
     ]
-)  # dozens of nodes run at once
+)
 
 
 def is_gate(config):

@@ -8,8 +8,9 @@ import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 
-from tidy import check, cpp, declarations, hooks, layers, services, tree  # noqa: E402  (the path)
+from tidy import check, cpp, declarations, hooks, layers, services, tree
 
+MARKER = "todo".upper()  # tidy checks this file too
 LICENCE = "// SPDX-License-Identifier: Apache-2.0\n"
 PYTHON = "# SPDX-License-Identifier: Apache-2.0\n"
 TABLE = """# The layer table
@@ -514,8 +515,8 @@ FAULTS = [
     (
         "something unfinished",
         "src/node/node.cc",
-        LICENCE + "// TODO: finish\n",
-        "src/node/node.cc:2: TODO: finish it or leave it out [names]",
+        LICENCE + f"// {MARKER}: finish\n",
+        f"src/node/node.cc:2: {MARKER}: finish it or leave it out [names]",
     ),
     (
         "a comment without a subject",

@@ -72,7 +72,7 @@ def bullmq_job(number):
         "name",
         "welcome",
         "data",
-        '{"user":%d}' % job,
+        f'{{"user":{job}}}',
         "opts",
         '{"attempts":0}',
         "timestamp",

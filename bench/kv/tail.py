@@ -30,8 +30,8 @@ from valkey import ROOT, ROWS, benchmark, connect, cpu_seconds, quorate, valkey,
 
 sys.path.append(str(ROOT / "bench"))
 
-import machine  # noqa: E402
-from results import save_plot  # noqa: E402
+import machine
+from results import save_plot
 
 PLOT = ROOT / "docs/images/tail.svg"
 Load = collections.namedtuple("Load", "keys rate seconds write_share")
@@ -128,7 +128,7 @@ def run(server, load, disturb):
 
 
 def draw_plot(runs):
-    from matplotlib.figure import Figure  # pylint: disable=import-outside-toplevel
+    from matplotlib.figure import Figure
 
     image = Figure((9, 3.4), layout="constrained")
     panels = image.subplots(1, len(runs), sharey=True)

@@ -145,7 +145,7 @@ def measure(results, names, options):
         print(f"\n==== step {done + 1} of {len(names)}: {name} ({elapsed} so far)", flush=True)
         try:
             results[name] = measure_step(name, options)
-        except Exception:  # pylint: disable=broad-except  # the other steps can still run
+        except Exception:  # the other steps can still run
             traceback.print_exc()
             continue
         save(results, saved)

@@ -780,9 +780,9 @@ README_ROWS = [
 # The paragraphs of the README on published figures that Quorate misses, each with its cell.
 README_LOSSES = [
     (
-        "**Concord's write rate.** The document gives 1.3 million writes per second on three nodes. "
-        "Our embedded C++ library reaches {ours}, with 4,096 calls in flight. We suspect a unit error "
-        "in the document, because one write every 780 µs is about 1,300 per second.",
+        "**Concord's write rate.** The document gives 1.3 million writes per second on three "
+        "nodes. Our embedded C++ library reaches {ours}, with 4,096 calls in flight. We suspect "
+        "a unit error in the document, because one write every 780 µs is about 1,300 per second.",
         ("concord-rate", "one key in a call, synced", 3),
     ),
     (
@@ -792,13 +792,13 @@ README_LOSSES = [
         ("mesi-rate", "queue", 9),
     ),
     (
-        "**Task lists.** The coordinator answers {theirs} queries per second. Quorate answers {ours} "
-        "when each query returns 1,000 tasks, as in the coordinator's benchmark.",
+        "**Task lists.** The coordinator answers {theirs} queries per second. Quorate answers "
+        "{ours} when each query returns 1,000 tasks, as in the coordinator's benchmark.",
         ("coordinator-rate", "list", 3),
     ),
     (
-        "**Exactly-once latency.** The stream platform reports a p99 of {theirs} ms. Ours is {ours} "
-        "ms, because by default Quorate holds each result until the next checkpoint.",
+        "**Exactly-once latency.** The stream platform reports a p99 of {theirs} ms. Ours is "
+        "{ours} ms, because by default Quorate holds each result until the next checkpoint.",
         ("streams-exact", "a consumer that does not wait", 99),
     ),
 ]

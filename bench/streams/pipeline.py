@@ -31,7 +31,7 @@ def is_kept(row):
 
 
 def producer_of(brokers):
-    import confluent_kafka  # pylint: disable=import-outside-toplevel
+    import confluent_kafka
 
     return confluent_kafka.Producer(
         {
@@ -50,7 +50,7 @@ def produce(producer, topic, row):
 
 
 def messages_of(brokers, topic, isolation="read_committed"):
-    import confluent_kafka  # pylint: disable=import-outside-toplevel
+    import confluent_kafka
 
     consumer = confluent_kafka.Consumer(
         {

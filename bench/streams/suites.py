@@ -549,7 +549,8 @@ KSQL_RULES = [
         r"FROM tumble(\1, _time, INTERVAL \3)\2\4 window_start, window_end,",
     ),
     (
-        r"FROM (\w+)( \w+)? WINDOW HOPPING \( *SIZE (\d+ \w+), *ADVANCE BY (\d+ \w+) *\)(.*GROUP BY)",
+        r"FROM (\w+)( \w+)? WINDOW HOPPING \( *SIZE (\d+ \w+), *ADVANCE BY (\d+ \w+) *\)(.*GROUP "
+        r"BY)",
         r"FROM hop(\1, _time, INTERVAL \4, INTERVAL \3)\2\5 window_start, window_end,",
     ),
     (

@@ -17,8 +17,10 @@ import sys
 import tarfile
 import tempfile
 
-HERE = pathlib.Path(__file__).resolve().parent
-sys.path += [str(HERE.parent / folder) for folder in ("support", "redis/helpers")]
+sys.path += [
+    str(pathlib.Path(__file__).resolve().parents[1] / folder)
+    for folder in ("support", "redis/helpers")
+]
 
 import pytest
 
@@ -27,6 +29,7 @@ from backups import SHAPES, acquire, call, catch_up, http_to, run
 from cluster import STOP_WITHIN, Cluster
 from redis_data import FAR, LIBRARY, assert_same, connect, everything, send
 
+HERE = pathlib.Path(__file__).resolve().parent
 RECORDED = HERE / "testdata/baseline.tar.xz"
 AT_LEVEL_1 = HERE / "testdata/level1.tar.xz"
 SETTINGS = {"storage.segment_bytes": "1MiB"}

@@ -19,7 +19,7 @@ from waiting import wait_until
 
 sys.path.insert(0, str(ROOT / "clients/python"))
 
-import quorate  # noqa: E402  (it is found by the line above)
+import quorate
 
 
 @pytest.fixture(scope="module")

@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tokens, fences and receipts after a restore, whose cluster has lower terms than the source."""
 
-from backing_store import server  # noqa: F401  (fixtures)
+from backing_store import server
 from backups import SHAPES, call, http_to, run
 from cluster import Cluster
 from waiting import wait_until
+
+__all__ = ["server"]  # imported fixture
 
 
 def raise_terms(cluster, count):

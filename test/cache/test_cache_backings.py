@@ -14,10 +14,12 @@ from contextlib import suppress
 import pytest
 import redis
 
-from backing_store import server  # noqa: F401  (fixtures)
+from backing_store import server
 from cluster import GROUPS, STOP_WITHIN, Cluster
 from locking import nodes_of, quorate
 from waiting import wait_until
+
+__all__ = ["server"]  # imported fixture
 
 
 # A leader change loses the values that are only in memory. These timeouts prevent an election when

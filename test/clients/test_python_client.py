@@ -20,7 +20,7 @@ from waiting import wait_until
 PACKAGE = pathlib.Path(__file__).resolve().parents[2] / "clients/python"
 sys.path.insert(0, str(PACKAGE))
 
-import quorate  # noqa: E402  (it is found by the line above)
+import quorate  # noqa: E402
 
 
 from cluster import BINARY, STEADY, Cluster  # noqa: E402
@@ -405,7 +405,7 @@ def test_the_client_does_not_follow_a_redirect_to_an_unknown_address():
 
     def serve():
         for retry in ("safe", "no"):
-            body = '{"error":{"code":"not_leader","message":"-","retry":"%s"}}' % retry
+            body = '{"error":{"code":"not_leader","message":"-","retry":"' + retry + '"}}'
             link, _ = node.accept()
             with link:
                 link.recv(65536)

@@ -14,8 +14,10 @@ import redis
 
 from client import Lost, NotSent
 from cluster import BINARY
-from disks import small_cluster, small_disks  # noqa: F401  (fixtures)
+from disks import small_cluster, small_disks
 from load import Load
+
+__all__ = ["small_disks"]  # imported fixture
 
 
 def fill(place):

@@ -327,9 +327,80 @@ def rows_of_queues(sender):
     )
 
 
+ADA = {
+    "password": PASSWORD,
+    "grants": [
+        {"service": "kv", "scope": "default", "prefix": "app/", "rights": ["read", "write"]},
+        {"service": "kv", "prefix": "drop/", "rights": ["write"]},
+        {"service": "queue", "prefix": "jobs/", "rights": ["write"]},
+    ],
+}
+
+
+def create_user_and_token(node, root_token):
+    """Creates the user ADA and a token that may only read. Returns the header of the token."""
+    root = bearer("r" * 48)
+    assert ask(node, "PUT", "/access/users/ada", json.dumps(ADA), headers=root)[0] == 200
+    status, body = ask(
+        node,
+        "POST",
+        "/access/tokens",
+        json.dumps(
+            {
+                "name": "ci",
+                "ttl": "1h",
+                "grants": [{"service": "kv", "prefix": "app/", "rights": ["read"]}],
+            }
+        ),
+        headers=root,
+    )
+    assert status == 200
+    token = bearer(json.loads(body)["token"])
+    listed = quorate(
+        "token", "list", "--node", f"127.0.0.1:{node.http}", "--token", f"@{root_token}"
+    )
+    assert re.search(r"^ci  until \d{4}-\d\d-\d\dT[0-9:]{8}Z$", listed.stdout, re.M), listed
+    return token
+
+
+def rows_of_requests(ada, token):
+    many = json.dumps({"items": [{"key": "app/1", "value": "1"}, {"key": "b", "value": "2"}]})
+    scan, everything = (json.dumps({"prefix": prefix}) for prefix in ("app/", "ap"))
+    return [
+        # what, method, path, body, headers, status
+        ("no credentials", "GET", "/v1/kv/app/1", None, {}, 401),
+        ("no credentials, all", "GET", "/metrics", None, {}, 401),
+        ("an empty token", "GET", "/v1/kv/app/1", None, bearer(""), 401),
+        ("a wrong token", "GET", "/v1/kv/app/1", None, bearer("qt_ci_" + "0" * 64), 401),
+        ("a token of nobody", "GET", "/v1/kv/app/1", None, bearer("qt_no_00"), 401),
+        ("nearly the root token", "GET", "/access/users", None, bearer("r" * 47), 401),
+        ("a wrong password", "GET", "/v1/kv/app/1", None, basic("ada", "wrong"), 401),
+        ("a user of that name", "GET", "/v1/kv/app/1", None, basic("eve", PASSWORD), 401),
+        ("not even base64", "GET", "/v1/kv/app/1", None, {"Authorization": "Basic ?"}, 401),
+        ("its own key", "PUT", "/v1/kv/app/1", "x", ada, 200),
+        ("another key", "PUT", "/v1/kv/b", "x", ada, 403),
+        ("write only", "PUT", "/v1/kv/drop/1", "x", ada, 200),
+        ("write only, read", "GET", "/v1/kv/drop/1", None, ada, 403),
+        ("write only, look", "PUT", "/v1/kv/drop/1?return_previous=true", "x", ada, 403),
+        *rows_of_queues(ada),
+        ("a batch with one outside", "POST", "/v1/kv:put_many", many, ada, 403),
+        ("a scan inside", "POST", "/v1/kv:scan", scan, token, 200),
+        ("a scan beyond", "POST", "/v1/kv:scan", everything, token, 403),
+        ("a watch beyond", "GET", "/v1/kv:watch?prefix=ap", None, token, 403),
+        ("a reader reads", "GET", "/v1/kv/app/1", None, token, 200),
+        ("a reader writes", "PUT", "/v1/kv/app/1", "y", token, 403),
+        ("how much there is", "GET", "/v1/kv:stats", None, token, 403),
+        ("makes itself a user", "PUT", "/access/users/ada", json.dumps(ADA), ada, 403),
+        ("reads the users", "GET", "/access/users", None, ada, 403),
+        ("removes a node", "DELETE", "/cluster/nodes/3?force=true", None, ada, 403),
+        ("alive", "GET", "/healthz", None, {}, 200),
+        ("documentation", "GET", "/docs", None, {}, 200),
+        ("names of keyspaces", "GET", "/v1/keyspaces", None, token, 200),
+    ]
+
+
 def test_access_control_admits_only_authorized_users(directory, root_token):
     settings = {"access.control": True, "access.root_token_file": str(root_token)}
-    root = bearer("r" * 48)
     with Cluster(directory, settings=settings) as cluster:
         for node in cluster.nodes.values():
             node.start()
@@ -337,39 +408,7 @@ def test_access_control_admits_only_authorized_users(directory, root_token):
             lambda: all(ask(node, "GET", "/readyz")[0] == 200 for node in cluster.nodes.values())
         )
         first, last = cluster.nodes[1], cluster.nodes[3]
-        user = {
-            "password": PASSWORD,
-            "grants": [
-                {
-                    "service": "kv",
-                    "scope": "default",
-                    "prefix": "app/",
-                    "rights": ["read", "write"],
-                },
-                {"service": "kv", "prefix": "drop/", "rights": ["write"]},
-                {"service": "queue", "prefix": "jobs/", "rights": ["write"]},
-            ],
-        }
-        assert ask(first, "PUT", "/access/users/ada", json.dumps(user), headers=root)[0] == 200
-        status, body = ask(
-            first,
-            "POST",
-            "/access/tokens",
-            json.dumps(
-                {
-                    "name": "ci",
-                    "ttl": "1h",
-                    "grants": [{"service": "kv", "prefix": "app/", "rights": ["read"]}],
-                }
-            ),
-            headers=root,
-        )
-        assert status == 200
-        token = bearer(json.loads(body)["token"])
-        listed = quorate(
-            "token", "list", "--node", f"127.0.0.1:{first.http}", "--token", f"@{root_token}"
-        )
-        assert re.search(r"^ci  until \d{4}-\d\d-\d\dT[0-9:]{8}Z$", listed.stdout, re.M), listed
+        token = create_user_and_token(first, root_token)
         ada = basic("ada", PASSWORD)
         wait_until(
             lambda: all(
@@ -379,39 +418,7 @@ def test_access_control_admits_only_authorized_users(directory, root_token):
             )
         )
 
-        many = json.dumps({"items": [{"key": "app/1", "value": "1"}, {"key": "b", "value": "2"}]})
-        scan, everything = (json.dumps({"prefix": prefix}) for prefix in ("app/", "ap"))
-        rows = [
-            # what, method, path, body, headers, status
-            ("no credentials", "GET", "/v1/kv/app/1", None, {}, 401),
-            ("no credentials, all", "GET", "/metrics", None, {}, 401),
-            ("an empty token", "GET", "/v1/kv/app/1", None, bearer(""), 401),
-            ("a wrong token", "GET", "/v1/kv/app/1", None, bearer("qt_ci_" + "0" * 64), 401),
-            ("a token of nobody", "GET", "/v1/kv/app/1", None, bearer("qt_no_00"), 401),
-            ("nearly the root token", "GET", "/access/users", None, bearer("r" * 47), 401),
-            ("a wrong password", "GET", "/v1/kv/app/1", None, basic("ada", "wrong"), 401),
-            ("a user of that name", "GET", "/v1/kv/app/1", None, basic("eve", PASSWORD), 401),
-            ("not even base64", "GET", "/v1/kv/app/1", None, {"Authorization": "Basic ?"}, 401),
-            ("its own key", "PUT", "/v1/kv/app/1", "x", ada, 200),
-            ("another key", "PUT", "/v1/kv/b", "x", ada, 403),
-            ("write only", "PUT", "/v1/kv/drop/1", "x", ada, 200),
-            ("write only, read", "GET", "/v1/kv/drop/1", None, ada, 403),
-            ("write only, look", "PUT", "/v1/kv/drop/1?return_previous=true", "x", ada, 403),
-            *rows_of_queues(ada),
-            ("a batch with one outside", "POST", "/v1/kv:put_many", many, ada, 403),
-            ("a scan inside", "POST", "/v1/kv:scan", scan, token, 200),
-            ("a scan beyond", "POST", "/v1/kv:scan", everything, token, 403),
-            ("a watch beyond", "GET", "/v1/kv:watch?prefix=ap", None, token, 403),
-            ("a reader reads", "GET", "/v1/kv/app/1", None, token, 200),
-            ("a reader writes", "PUT", "/v1/kv/app/1", "y", token, 403),
-            ("how much there is", "GET", "/v1/kv:stats", None, token, 403),
-            ("makes itself a user", "PUT", "/access/users/ada", json.dumps(user), ada, 403),
-            ("reads the users", "GET", "/access/users", None, ada, 403),
-            ("removes a node", "DELETE", "/cluster/nodes/3?force=true", None, ada, 403),
-            ("alive", "GET", "/healthz", None, {}, 200),
-            ("documentation", "GET", "/docs", None, {}, 200),
-            ("names of keyspaces", "GET", "/v1/keyspaces", None, token, 200),
-        ]
+        rows = rows_of_requests(ada, token)
         for what, method, path, body, headers, expected in rows:
             for node in (first, last):
                 status, text = ask(node, method, path, body, headers=headers)

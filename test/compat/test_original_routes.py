@@ -66,7 +66,7 @@ def post(client, path, **fields):
 @pytest.mark.parametrize("value", VALUES)
 def test_a_value_or_message_comes_back_as_the_json_that_was_sent(nodes, value):
     def send(method, path, fields):
-        ok(nodes[1].request(method, path, content=" {%s\n%s } " % (fields, value)))
+        ok(nodes[1].request(method, path, content=f" {{{fields}\n{value} }} "))
 
     send("PUT", "/api/v1/kv/json", r'"v\u0061lue" :')
     assert f'"value":{value}}}' in nodes[2].get("/api/v1/kv/json").text
@@ -579,6 +579,22 @@ def test_the_stream_platform_refuses_a_file_that_is_not_sql_text(nodes):
     assert unknown.status_code == 400 and ok(nodes[2].get("/jobs")) == []
 
 
+def check_totals_of_one_worker_and_job(client):
+    assert ok(client.get("/taskmanagers")) == [
+        {"task_manager_id": "w", "status": "ACTIVE", "total_slots": 4, "available_slots": 3}
+    ]
+    totals = {
+        "total_task_managers": 1,
+        "active_task_managers": 1,
+        "total_slots": 4,
+        "available_slots": 3,
+        "utilization": 0.25,
+        "total_jobs": 1,
+        "running_jobs": 1,
+    }
+    wait_until(lambda: totals.items() < ok(client.get("/cluster/metrics")).items())
+
+
 def test_the_stream_platform_follows_a_job_from_its_upload_to_its_cancellation(steady):
     """The test plays the stream worker, so that it knows each figure."""
     one, two = (connect(node) for node in steady.followers())
@@ -631,19 +647,7 @@ def test_the_stream_platform_follows_a_job_from_its_upload_to_its_cancellation(s
         "latency_p95": 2,
         "latency_p99": 3,
     }
-    assert ok(two.get("/taskmanagers")) == [
-        {"task_manager_id": "w", "status": "ACTIVE", "total_slots": 4, "available_slots": 3}
-    ]
-    totals = {
-        "total_task_managers": 1,
-        "active_task_managers": 1,
-        "total_slots": 4,
-        "available_slots": 3,
-        "utilization": 0.25,
-        "total_jobs": 1,
-        "running_jobs": 1,
-    }
-    wait_until(lambda: totals.items() < ok(two.get("/cluster/metrics")).items())
+    check_totals_of_one_worker_and_job(two)
     assert [(each["job_id"], each["status"]) for each in ok(two.get("/jobs"))] == [(job, "RUNNING")]
     cancelled = post(one, f"/jobs/{job}/cancel?with_savepoint=true")
     assert cancelled["status"] == "CANCELED"

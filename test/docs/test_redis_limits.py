@@ -55,7 +55,7 @@ def value_of(name):
     expression = re.search(rf"\b{name} = (.*?);", CODE)[1].replace("'", "")
     expression = re.sub(r"limits::|size_t|Duration::seconds|[{}]", "", expression)
     expression = re.sub(r"k[A-Z]\w+", lambda found: str(value_of(found[0])), expression)
-    return eval(expression)  # pylint: disable=eval-used
+    return eval(expression)
 
 
 def numbers_in(text):

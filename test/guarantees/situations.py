@@ -192,7 +192,7 @@ class Situation:
             raise (Refused if done.returncode in (3, 4) else Rejected)(done.stdout + done.stderr)
         return done.stdout
 
-    def saved_value(self, node, key):  # pylint: disable=unused-argument
+    def saved_value(self, node, key):
         """Returns what the backing of `region` has."""
         return self.store.client.get(key)
 
@@ -249,7 +249,7 @@ class Situation:
         """Whether a test must also cause the event that it is about, and count it in `events`."""
         return cls.name in ("default", "failover")
 
-    def is_cut_off(self, node):  # pylint: disable=unused-argument
+    def is_cut_off(self, node):
         """Whether the situation cuts this node off, now or later."""
         return False
 

@@ -18,7 +18,7 @@ from cluster import BINARY, STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate
 from waiting import wait_for_blocked_clients
 
-from quorate import aio, calls  # locking.py sets sys.path  # isort: skip
+from quorate import aio, calls  # locking.py sets sys.path
 
 
 @pytest.fixture(scope="module")

@@ -341,7 +341,8 @@ def test_declared_keyspaces_and_users_follow_the_configuration_file(tmp_path):
             "must not be empty",
         ),
         (
-            '[keyspace.jobs]\n[user.a]\npassword = "long enough"\ngrants = ["writer"]\nkeyspace = "job"',
+            '[keyspace.jobs]\n[user.a]\npassword = "long enough"\ngrants = ["writer"]\nkeyspace '
+            '= "job"',
             "the keyspace is not declared",
         ),
         ('[user.a]\npassword_file = "/etc/passwd"\ngrants = []', "accessible to all users"),

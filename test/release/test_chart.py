@@ -46,7 +46,7 @@ def script(monkeypatch, tmp_path):
         monkeypatch.setenv(name, value)
     # The usual import would leave bytecode in the chart, which Helm would then package.
     module = types.ModuleType("script")
-    exec((CHART / "membership.py").read_text(), vars(module))  # pylint: disable=exec-used
+    exec((CHART / "membership.py").read_text(), vars(module))
     module.DATA, module.TOKEN_FILE = tmp_path, tmp_path / "token"
     module.TOKEN_FILE.write_text("unused")
     module.EMPTY_VOLUME_PORT = free_port()

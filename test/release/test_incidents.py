@@ -17,10 +17,12 @@ import redis
 from alerts import RULES
 from backups import catch_up, follow, run
 from cluster import BINARY, STEADY, Cluster, free_port
-from disks import small_cluster, small_disks  # noqa: F401  (fixtures)
+from disks import small_cluster, small_disks
 from membership import wait_until_spread
 from redis_servers import HAPROXY_FILE, ROOT_TOKEN, BalancedNodes, private
 from waiting import wait_until
+
+__all__ = ["small_disks"]  # imported fixture
 
 USER = '[user.ada]\npassword = "lovelace"\ngrants = ["writer"]'
 pytestmark = [
@@ -123,7 +125,7 @@ def test_an_outage_and_a_restore_without_an_archive_are_critical(cluster, tmp_pa
     assert run(cluster, "kv", "get", "a").stdout == b"1"
 
 
-def test_a_full_disk_is_reported_as_nothing_else(directory, small_disks, tmp_path):  # noqa: F811
+def test_a_full_disk_is_reported_as_nothing_else(directory, small_disks, tmp_path):
     with small_cluster(directory, dict(enumerate(small_disks, 1))) as cluster:
         client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=60)
         archiver = follow(cluster, tmp_path / "archive")

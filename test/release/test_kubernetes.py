@@ -20,7 +20,9 @@ import pytest
 from containers import eventually, run
 from kubernetes_lab import Lab, obstacle
 from page_checker import ROOT, Shell, blocks_of
-from release_files import ENGINE, PREPARE_QUEUE, packages, use_workers  # noqa: F401 (a fixture)
+from release_files import ENGINE, PREPARE_QUEUE, packages, use_workers
+
+__all__ = ["packages"]  # imported fixture
 
 pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(obstacle()), reason=obstacle())]
 
@@ -193,7 +195,7 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def installed(packages, tmp_path_factory):  # noqa: F811
+def installed(packages, tmp_path_factory):
     with Lab(tmp_path_factory.mktemp("lab"), packages.glob("quorate-image-*.tar")) as lab:
         lab.start().kubectl(
             "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted"

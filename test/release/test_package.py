@@ -28,9 +28,12 @@ from guide import check_kafka_examples
 from kubernetes_lab import obstacle
 from network import Network, inside
 from release_files import ENGINE, PREPARE_QUEUE, ROOT, STREAM_JOB, use_workers
-from release_files import packages  # noqa: F401 (a fixture)
+from release_files import packages
+
+__all__ = ["packages"]  # imported fixture
 
 MACHINE = "localhost/machine"
+ASK_FOR_READINESS = "curl", "-sf", "--cacert", "/tls/ca.crt", "https://localhost:8001/readyz"
 
 
 @pytest.mark.soak
@@ -360,24 +363,8 @@ def test_the_production_guide_works_with_systemd_and_haproxy(podman, tmp_path):
             eventually(lambda host=host: on(host, "systemctl is-active multi-user.target"))
             on(host, f"node-{number}/install")
         eventually(lambda: operator("quorate cluster status"))
-        on(
-            "balancer",
-            "cp quorate-cluster/ca.pem /etc/haproxy/quorate-ca.pem\n"
-            "cp /usr/share/doc/quorate/deploy/haproxy/haproxy.cfg /etc/haproxy\n"
-            "systemctl start haproxy",
-        )
         podman("cp", "balancer:/root/quorate-cluster/ca.pem", tmp_path)
-        client = redis.Redis.from_url(
-            url.replace("db1", network.host(4)),
-            socket_timeout=10,
-            ssl_ca_certs=str(tmp_path / "ca.pem"),
-        )
-        eventually(lambda: client.set("greeting", "hello"))
-        for number in (1, 2, 3):  # one of them has the client's connection
-            network.isolate(number)
-            eventually(lambda: client.get("greeting"), b"hello")
-            network.heal()
-        client.close()
+        check_haproxy(lambda script: on("balancer", script), network, url, tmp_path / "ca.pem")
 
         before = pid("db1")
         on("db1", "systemctl reload quorate")
@@ -398,20 +385,40 @@ def test_the_production_guide_works_with_systemd_and_haproxy(podman, tmp_path):
             )
 
         token = operator("quorate token create worker --grant writer")
-        on(
-            "db3",
-            "install -m 644 node-3/ca.pem /etc/quorate-ca.pem\n"
-            f"printf '%s\\n' QUORATE_NODES=db1:8001,db2:8001 QUORATE_TOKEN={token} "
-            "QUORATE_TLS_AUTHORITY=/etc/quorate-ca.pem >/etc/quorate/worker.env\n"
-            "systemctl enable --now quorate-worker",
-        )
-        assert operator("cd /; timeout 120 quorate exec -- id -un") == "quorate-worker"
-        on("db3", "systemctl restart quorate-worker")
-        assert operator("cd /; timeout 120 quorate exec -- echo again") == "again"
+        check_worker_unit(lambda script: on("db3", script), operator, token)
         check_stream_worker_unit(lambda script: on("db3", script), operator, token)
 
         on("db3", "echo 'nonsense = 1' >>/etc/quorate/quorate.conf; systemctl restart quorate")
         eventually(lambda: on("db3", "systemctl show --value -p ActiveState quorate"), "failed")
+
+
+def check_haproxy(machine, network, url, authority):
+    machine(
+        "cp quorate-cluster/ca.pem /etc/haproxy/quorate-ca.pem\n"
+        "cp /usr/share/doc/quorate/deploy/haproxy/haproxy.cfg /etc/haproxy\n"
+        "systemctl start haproxy"
+    )
+    client = redis.Redis.from_url(
+        url.replace("db1", network.host(4)), socket_timeout=10, ssl_ca_certs=str(authority)
+    )
+    eventually(lambda: client.set("greeting", "hello"))
+    for number in (1, 2, 3):  # one of them has the client's connection
+        network.isolate(number)
+        eventually(lambda: client.get("greeting"), b"hello")
+        network.heal()
+    client.close()
+
+
+def check_worker_unit(machine, operator, token):
+    machine(
+        "install -m 644 node-3/ca.pem /etc/quorate-ca.pem\n"
+        f"printf '%s\\n' QUORATE_NODES=db1:8001,db2:8001 QUORATE_TOKEN={token} "
+        "QUORATE_TLS_AUTHORITY=/etc/quorate-ca.pem >/etc/quorate/worker.env\n"
+        "systemctl enable --now quorate-worker"
+    )
+    assert operator("cd /; timeout 120 quorate exec -- id -un") == "quorate-worker"
+    machine("systemctl restart quorate-worker")
+    assert operator("cd /; timeout 120 quorate exec -- echo again") == "again"
 
 
 def check_stream_worker_unit(machine, operator, token):
@@ -773,15 +780,7 @@ def test_kubernetes_accepts_the_helm_chart_and_its_pods_serve_requests(podman, p
             ),
         )
         assert [kubelet.secret(name) for name in ("quorate-tls", "quorate-root")] == secrets
-        node, tasks, streams = (
-            kubelet.get(name)["spec"]["template"]
-            for name in (
-                "statefulset/quorate",
-                "deployment/quorate-task-workers",
-                "deployment/quorate-stream-workers",
-            )
-        )
-        backup = kubelet.get("cronjob/quorate-backup")["spec"]["jobTemplate"]["spec"]["template"]
+        node, tasks, streams, backup = pod_templates(kubelet)
         hook = node["spec"]["containers"][0]["lifecycle"]["preStop"]
         podman("exec", "quorate-0", *hook["exec"]["command"])
         check_pod_security(kubelet, [node, tasks, streams, backup])
@@ -792,28 +791,35 @@ def test_kubernetes_accepts_the_helm_chart_and_its_pods_serve_requests(podman, p
             lambda script, **options: podman("exec", "-i", "tasks", "sh", "-ec", script, **options)
         )
         assert podman("exec", "tasks", "ls", "/tls") == "ca.crt\n"
-        eventually(
-            lambda: podman(
-                "exec",
-                "quorate-3",
-                "curl",
-                "-sf",
-                "--cacert",
-                "/tls/ca.crt",
-                "https://localhost:8001/readyz",
-            )
-        )
+        eventually(lambda: podman("exec", "quorate-3", *ASK_FOR_READINESS))
         kubelet.start(7, backup)
         assert len(list((tmp_path / "job/backup").glob("quorate-*.qb"))) == 1
 
-        run(*kubelet.kubectl, "delete", "secret", "quorate-tls")
-        helm()
-        renewed = kubelet.secret("quorate-tls")
-        assert renewed["ca.crt"] == secrets[0]["ca.crt"]
-        assert renewed["tls.crt"] != secrets[0]["tls.crt"]
+        check_renewed_certificate(kubelet, helm, secrets[0])
         podman("stop", "quorate-0")
         kubelet.start(1, node, "-d")
         eventually(lambda: on_node("kv get totals:ada"), "8")
+
+
+def pod_templates(kubelet):
+    node, tasks, streams = (
+        kubelet.get(name)["spec"]["template"]
+        for name in (
+            "statefulset/quorate",
+            "deployment/quorate-task-workers",
+            "deployment/quorate-stream-workers",
+        )
+    )
+    backup = kubelet.get("cronjob/quorate-backup")["spec"]["jobTemplate"]["spec"]["template"]
+    return node, tasks, streams, backup
+
+
+def check_renewed_certificate(kubelet, helm, previous):
+    run(*kubelet.kubectl, "delete", "secret", "quorate-tls")
+    helm()
+    renewed = kubelet.secret("quorate-tls")
+    assert renewed["ca.crt"] == previous["ca.crt"]
+    assert renewed["tls.crt"] != previous["tls.crt"]
 
 
 def check_pod_security(kubelet, templates):

@@ -13,11 +13,13 @@ import pytest
 
 from cluster import BINARY, Cluster
 from fleet_faults import run_while_processes_die
-from gtest_program import VERDICTS, program  # noqa: F401  (fixtures)
+from gtest_program import VERDICTS, program
 from runner import Project, outcomes
 from stopwatch import Stopwatch
 from waiting import wait_until
 from workers import Fleet, nodes_of, processes_with
+
+__all__ = ["program"]  # imported fixture
 
 PYTEST = """
 import os, time, pytest
@@ -106,7 +108,7 @@ def test_a_flaky_test_is_distinguished_from_a_failed_one(project):
 def test_tests_that_share_a_fixture_run_on_one_machine(project):
     project.write(
         "build/CTestTestfile.cmake",
-        """
+        f"""
 add_test(up "sh" "-c" "echo $QUORATE_WORKER > where; sleep 1000 & echo $! > server")
 add_test(a "sh" "-c" "grep -x $QUORATE_WORKER where && kill -0 $(cat server)")
 add_test(b "sh" "-c" "grep -x $QUORATE_WORKER where && kill -0 $(cat server)")
@@ -115,15 +117,14 @@ add_test(other "true")
 set_tests_properties(up PROPERTIES FIXTURES_SETUP f)
 set_tests_properties(a b PROPERTIES FIXTURES_REQUIRED f)
 set_tests_properties(down PROPERTIES FIXTURES_CLEANUP f)
-set_tests_properties(up a b down PROPERTIES WORKING_DIRECTORY "%s/build")
-"""
-        % project.folder,
+set_tests_properties(up a b down PROPERTIES WORKING_DIRECTORY "{project.folder}/build")
+""",
     )
     results = project.run("ctest", "build", code=0)
     assert outcomes(results) == dict.fromkeys(["up", "a", "b", "down", "other"], "passed")
 
 
-def test_gtest_has_the_same_verdicts_on_workers_as_locally(project, program):  # noqa: F811
+def test_gtest_has_the_same_verdicts_on_workers_as_locally(project, program):
     assert outcomes(project.run("gtest", program, code=1)) == VERDICTS
 
 

@@ -12,10 +12,12 @@ import xml.etree.ElementTree
 import pytest
 
 from cluster import BINARY
-from gtest_program import VERDICTS, program  # noqa: F401  (fixtures)
+from gtest_program import VERDICTS, program
 from runner import Project, outcomes
 from stopwatch import Stopwatch
 from waiting import wait_until
+
+__all__ = ["program"]  # imported fixture
 
 
 @pytest.fixture

@@ -7,7 +7,9 @@ import sys
 import pytest
 
 from runner import outcomes
-from session_fixtures import node, project, remote  # noqa: F401  (fixtures)
+from session_fixtures import node, project, remote
+
+__all__ = ["node", "project", "remote"]  # imported fixtures
 
 PYTEST = ("pytest", "--python", sys.executable)
 PASSING = "def test_it(): pass\n"
@@ -53,7 +55,7 @@ INSTALLED = {
         (INSTALLED, "the plugin pytest-gate"),
     ],
 )
-def test_a_run_fails_whenever_plain_pytest_would_fail(project, files, said):  # noqa: F811
+def test_a_run_fails_whenever_plain_pytest_would_fail(project, files, said):
     for name, text in {"test_a.py": PASSING, **files}.items():
         project.write(name, text)
     assert (
@@ -71,7 +73,7 @@ def test_a_run_fails_whenever_plain_pytest_would_fail(project, files, said):  # 
     assert "cannot run in parallel" not in done.stdout
 
 
-def test_the_suggested_option_keeps_a_run_parallel(project):  # noqa: F811
+def test_the_suggested_option_keeps_a_run_parallel(project):
     for name, text in {"test_a.py": PASSING, **INSTALLED}.items():
         project.write(name, text)
     assert "pass -p no:gate" in project.call(*PYTEST, "-n2").stderr
@@ -79,7 +81,7 @@ def test_the_suggested_option_keeps_a_run_parallel(project):  # noqa: F811
     assert done.returncode == 0 and "single pytest process" not in done.stderr, done.stderr
 
 
-def test_a_run_with_one_slot_uses_a_single_plain_pytest_process(project):  # noqa: F811
+def test_a_run_with_one_slot_uses_a_single_plain_pytest_process(project):
     project.write(
         "test_a.py",
         """
@@ -111,14 +113,14 @@ def test_known(): assert 0
     assert len(project.run(*PYTEST, "-j1", "-k", "leaks", "test_a.py", "--", "-n2", code=0)) == 1
 
 
-def test_a_test_file_outside_the_pytest_rootdir_is_run(project):  # noqa: F811
+def test_a_test_file_outside_the_pytest_rootdir_is_run(project):
     project.write("config/pytest.ini", "[pytest]\n")
     project.write("tests/test_a.py", PASSING + "def test_bad(): assert 0\n")
     results = project.run(*PYTEST, "--", "-c", "config/pytest.ini", "tests/test_a.py", code=1)
     assert sorted(outcomes(results).values()) == ["failed", "passed"]
 
 
-def test_pyargs_may_name_a_module_outside_the_root_folder(project):  # noqa: F811
+def test_pyargs_may_name_a_module_outside_the_root_folder(project):
     project.write("config/pytest.ini", "[pytest]\n")
     project.write("package/__init__.py", "")
     project.write("package/test_a.py", PASSING + "def test_bad(): assert 0\n")
@@ -128,7 +130,7 @@ def test_pyargs_may_name_a_module_outside_the_root_folder(project):  # noqa: F81
     assert sorted(outcomes(results).values()) == ["failed", "passed"]
 
 
-def test_plain_pytest_on_a_worker_finds_the_configuration_in_a_parent_folder(remote):  # noqa: F811
+def test_plain_pytest_on_a_worker_finds_the_configuration_in_a_parent_folder(remote):
     remote.write("pytest.ini", "[pytest]\npython_functions = check_*\n")
     remote.write("tests/deep/conftest.py", LEAKS)
     remote.write("tests/deep/test_a.py", "def check_it(): pass\n")
@@ -141,7 +143,7 @@ def test_plain_pytest_on_a_worker_finds_the_configuration_in_a_parent_folder(rem
 
 
 @pytest.mark.parametrize("slots", ["-j1", "-j2"])
-def test_tests_do_not_inherit_environment_variables_from_the_worker(remote, slots):  # noqa: F811
+def test_tests_do_not_inherit_environment_variables_from_the_worker(remote, slots):
     remote.write(
         "test_a.py",
         "import os, pytest\n@pytest.mark.skipif('QUICK' in os.environ, "

@@ -13,7 +13,9 @@ import sys
 import pytest
 
 from runner import outcomes
-from tool_fixtures import anywhere, node, project, remote  # noqa: F401  (fixtures)
+from tool_fixtures import anywhere, node, project, remote
+
+__all__ = ["anywhere", "node", "project", "remote"]  # imported fixtures
 
 pytestmark = pytest.mark.soak
 
@@ -96,7 +98,7 @@ def judge(made, python, *words):
     )
 
 
-def test_verdicts_and_the_html_report_match_plain_pytest(anywhere, python):  # noqa: F811
+def test_verdicts_and_the_html_report_match_plain_pytest(anywhere, python):
     for name, text in FILES.items():
         anywhere.write(name, text)
     words = ["--html=page.html", "--randomly-seed=7"]
@@ -124,7 +126,7 @@ def test_verdicts_and_the_html_report_match_plain_pytest(anywhere, python):  # n
         ),
     ],
 )
-def test_a_plugin_can_fail_the_run(anywhere, python, test, words, said):  # noqa: F811
+def test_a_plugin_can_fail_the_run(anywhere, python, test, words, said):
     anywhere.write("test_d.py", test)
     anywhere.write("__snapshots__/test_d.ambr", SNAPSHOTS)
     for done in (

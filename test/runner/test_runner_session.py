@@ -8,7 +8,9 @@ import sys
 import pytest
 
 from runner import outcomes
-from session_fixtures import node, project, remote  # noqa: F401  (fixtures)
+from session_fixtures import node, project, remote
+
+__all__ = ["node", "project", "remote"]  # imported fixtures
 
 PYTEST = ("pytest", "--python", sys.executable, "-n1")
 

@@ -13,8 +13,10 @@ import subprocess
 import pytest
 
 from runner import outcomes
-from tool_fixtures import anywhere, node, project, remote  # noqa: F401  (fixtures)
+from tool_fixtures import anywhere, node, project, remote
 from tool_projects import PROJECTS
+
+__all__ = ["anywhere", "node", "project", "remote"]  # imported fixtures
 
 RECORDED = pathlib.Path(__file__).parent / "recorded"
 REPLAY = """#!/bin/sh

@@ -21,7 +21,7 @@ from waiting import wait_until
 
 sys.path.insert(0, str(ROOT / "clients/python"))
 
-from quorate import Client, Queue  # noqa: E402  (the path must be set first)
+from quorate import Client, Queue
 
 pytestmark = NEEDS_ENGINE
 
@@ -78,12 +78,14 @@ def test_a_computed_column_can_be_the_event_time(tmp_path, options, text):
             "inside the column",
         ),
         (
-            "(a INTERVAL[]) WITH (connector = 'file', path = 'x', format = 'parquet', rotate = '1 hour')",
+            "(a INTERVAL[]) WITH (connector = 'file', path = 'x', format = 'parquet', rotate = "
+            "'1 hour')",
             "cannot hold every INTERVAL",
         ),
         ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour')", "it is write-only"),
         (
-            "(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour', partition_by = 'a, b')",
+            "(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour', partition_by = 'a, "
+            "b')",
             "unknown column: b",
         ),
     ],

@@ -17,7 +17,7 @@ from stream_engine import ENGINE, NEEDS_ENGINE, ROOT
 
 sys.path[:0] = [str(ROOT / "clients/python"), str(ROOT / "examples")]
 
-import kafka_examples  # noqa: E402  pylint: disable=wrong-import-position
+import kafka_examples  # noqa: E402
 
 pytestmark = NEEDS_ENGINE
 assert site  # a fixture

@@ -26,7 +26,7 @@ from stream_engine import ENGINE, NEEDS_ENGINE, rows as rows_of, run
 from waiting import wait_until
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "bench/streams"))
-import flink  # noqa: E402  pylint: disable=wrong-import-position
+import flink
 
 pytestmark = NEEDS_ENGINE
 assert site  # a fixture

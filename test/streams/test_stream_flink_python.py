@@ -31,10 +31,10 @@ from waiting import wait_until
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / one) for one in ("clients/python", "clients/python/examples", "examples")]
-import benchmark_jobs  # noqa: E402  pylint: disable=wrong-import-position
-import kafka_examples  # noqa: E402  pylint: disable=wrong-import-position
-import stream_jobs  # noqa: E402  pylint: disable=wrong-import-position
-from quorate import streams  # noqa: E402  pylint: disable=wrong-import-position
+import benchmark_jobs  # noqa: E402
+import kafka_examples  # noqa: E402
+import stream_jobs  # noqa: E402
+from quorate import streams  # noqa: E402
 
 pytestmark = NEEDS_ENGINE
 assert site  # a fixture
@@ -485,11 +485,9 @@ def test_a_file_sink_is_exact_if_a_failure_follows_the_end_of_its_input(site):
     assert numbers_in(sink) == [1, 2]
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("has_file", [False, True])
-def test_a_job_keeps_its_state_when_it_is_resumed_rescaled_or_repaired(site, has_file):
-    name, sent = new_topic(site, []), []
-    script = (
+def script_with_state(site, name, has_file):
+    """Returns a job with sums, a join and windows, whose function fails for the number 35."""
+    return (
         function("checked(n BIGINT) RETURNS BIGINT", "return v[0] + 0 // (v[0] - 35)")
         + f"""
       CREATE TABLE {name} (n BIGINT, t TIMESTAMP)
@@ -506,6 +504,13 @@ def test_a_job_keeps_its_state_when_it_is_resumed_rescaled_or_repaired(site, has
       CREATE MATERIALIZED VIEW copy WITH (connector = 'file', path = '{site.directory / name}')
         AS SELECT n FROM e;"""
     )
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("has_file", [False, True])
+def test_a_job_keeps_its_state_when_it_is_resumed_rescaled_or_repaired(site, has_file):
+    name, sent = new_topic(site, []), []
+    script = script_with_state(site, name, has_file)
     for sink in ("sums", "pairs", "windows"):
         site.broker.create(f"{name}_{sink}")
 

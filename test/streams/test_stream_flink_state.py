@@ -37,7 +37,7 @@ from stream_engine import ROOT
 from waiting import wait_until
 
 sys.path.append(str(ROOT / "examples"))
-import kafka_examples  # noqa: E402  pylint: disable=wrong-import-position
+import kafka_examples
 
 assert site
 pytestmark = pytest.mark.soak

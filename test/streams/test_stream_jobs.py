@@ -339,6 +339,26 @@ def test_submit_refuses_a_malformed_runner(tmp_path):
     assert done.returncode == 1 and "there is no runner" in done.stderr, done.stderr
 
 
+def check_refused_scripts(cluster, tmp_path, flink, start_over):
+    """A job fails with the reason if the translation or Flink refuses its script."""
+    submit(
+        cluster,
+        tmp_path,
+        "pages",
+        FLINK.replace("sum(", "sum(random() * "),
+        "--runner",
+        f"flink={flink.url}",
+        "--no-check",
+    )
+    wait_until(lambda: status(cluster, "pages")["state"] == "failed")
+    assert "does not support the expression" in status(cluster, "pages")["error"]
+
+    flink.refuses = "SUM"
+    start_over()
+    wait_until(lambda: status(cluster, "pages")["state"] == "failed")
+    assert "no such function" in status(cluster, "pages")["error"]
+
+
 def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, directory, keep):
     with (
         Gateway() as flink,
@@ -403,22 +423,7 @@ def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, dir
         assert quorate(cluster, "cancel", "pages").returncode == 0
         assert quorate(cluster, "delete", "pages").returncode == 0
 
-        submit(
-            cluster,
-            tmp_path,
-            "pages",
-            FLINK.replace("sum(", "sum(random() * "),
-            "--runner",
-            f"flink={flink.url}",
-            "--no-check",
-        )
-        wait_until(lambda: status(cluster, "pages")["state"] == "failed")
-        assert "does not support the expression" in status(cluster, "pages")["error"]
-
-        flink.refuses = "SUM"
-        start_over()
-        wait_until(lambda: status(cluster, "pages")["state"] == "failed")
-        assert "no such function" in status(cluster, "pages")["error"]
+        check_refused_scripts(cluster, tmp_path, flink, start_over)
         keep(cluster)
 
 

@@ -16,10 +16,12 @@ from guide import check_kafka_examples
 from stream_changes import CHANGING, change_events, table_after, upserts_of
 from stream_cluster import Workers, kill_one, quorate, status, submit
 from stream_engine import ENGINE, NEEDS_ENGINE, ROOT
-from stream_kafka import broker, run  # noqa: F401  (fixtures)
+from stream_kafka import broker, run
 from stream_kills import run_under_kills
 from stream_redis import age_checkpoints
 from waiting import wait_until
+
+__all__ = ["broker"]  # imported fixture
 
 pytestmark = NEEDS_ENGINE
 
@@ -233,8 +235,8 @@ def test_tombstones_delete_rows(tmp_path, broker):
         run(
             tmp_path,
             CHANGING.replace("id, shop)", "id)").format(
-                f"connector = 'kafka', brokers = '{broker.address}', topic = 'single', stop = 'latest', "
-                "changes = 'upsert'"
+                f"connector = 'kafka', brokers = '{broker.address}', topic = 'single', stop = "
+                "'latest', changes = 'upsert'"
             ),
         )
     ) == [(1, "a", None)]

@@ -83,7 +83,7 @@ def test_raw_messages_are_copied_with_their_key_headers_and_time(tmp_path, broke
 
 
 def test_the_guide_decodes_avro_with_the_schemas_of_a_registry(tmp_path, broker):
-    import fastavro  # pylint: disable=import-outside-toplevel
+    import fastavro
 
     fields = [{"name": "customer", "type": "string"}, {"name": "amount", "type": "double"}]
     schemas = {

@@ -385,7 +385,8 @@ LAST = "SELECT {} AS k, max(n) AS v FROM tumble({}, t, INTERVAL 5 SECOND) GROUP 
             [4, 9, 14, 19],
         ),
         (
-            f"{LAST.format(0, 'a')} HAVING v % 2 = 1 UNION ALL {LAST.format(0, 'slow')} HAVING v % 2 = 0",
+            f"{LAST.format(0, 'a')} HAVING v % 2 = 1 UNION ALL {LAST.format(0, 'slow')} HAVING v "
+            "% 2 = 0",
             [4, 9, 14, 19],
         ),
     ],

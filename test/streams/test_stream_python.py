@@ -26,7 +26,7 @@ from waiting import wait_until
 
 sys.path.insert(0, str(ROOT / "clients/python"))
 
-from quorate import streams  # noqa: E402  (the path must be set first)
+from quorate import streams
 
 pytestmark = NEEDS_ENGINE
 
@@ -137,7 +137,8 @@ def test_a_python_function_can_reuse_the_mutable_object_that_it_returns(
     [
         (
             function("f(x BIGINT) RETURNS BIGINT", "return 1 // (x - 3)"),
-            r'job.sql", line 5, in f\n    return 1 // \(x - 3\).*ZeroDivisionError.*arguments were: 3',
+            r'job.sql", line 5, in f\n    return 1 // \(x - 3\).*ZeroDivisionError.*arguments '
+            r"were: 3",
         ),
         (
             function("f(x BIGINT) RETURNS BIGINT", "return next(iter(range(3 - x)))"),

@@ -2,7 +2,10 @@
 """Each random query that the stream engine accepts gives the rows of a batch run in SQLite.
 
 One job runs many queries, because to start the engine costs more than a query. To repeat a job, or
-to run many: PYTHONPATH=test/support:test/streams/helpers python test/streams/test_stream_random.py FIRST_SEED JOBS
+to run many:
+
+    export PYTHONPATH=test/support:test/streams/helpers
+    python test/streams/test_stream_random.py FIRST_SEED JOBS
 """
 
 import collections

@@ -329,11 +329,13 @@ def test_large_entries_are_read_in_smaller_pages(tmp_path, cluster, client):
     "script, said",
     [
         (
-            "CREATE MATERIALIZED VIEW z WITH (connector = 'sorted_set') AS SELECT 'a', 9007199254740993",
+            "CREATE MATERIALIZED VIEW z WITH (connector = 'sorted_set') AS SELECT 'a', "
+            "9007199254740993",
             "too large to be stored exactly",
         ),
         (
-            "CREATE MATERIALIZED VIEW z WITH (connector = 'sorted_set') AS SELECT 'a', 'nan'::DOUBLE",
+            "CREATE MATERIALIZED VIEW z WITH (connector = 'sorted_set') AS SELECT 'a', "
+            "'nan'::DOUBLE",
             "must not be NaN",
         ),
         (

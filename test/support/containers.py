@@ -37,7 +37,7 @@ def eventually(action, expected=None):
             result = action()
             assert expected is None or result == expected
             return result
-        except Exception:  # pylint: disable=broad-except
+        except Exception:
             if time.monotonic() > deadline:
                 raise
             time.sleep(1)

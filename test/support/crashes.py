@@ -22,7 +22,7 @@ def sent(node, command, port=None):
     """Sends a command without waiting for its reply. Yields the address of the client."""
     with socket.create_connection(("127.0.0.1", port or node.resp)) as connection:
         connection.sendall(command)
-        yield "%s:%d" % connection.getsockname()
+        yield "{}:{}".format(*connection.getsockname())
 
 
 def wait_for_line(cluster, node, text, after=0):

@@ -75,7 +75,7 @@ class Load:
     def _guarded(self, number):
         try:
             _Worker(self, number).run(self._stop)
-        except Exception as error:  # pylint: disable=broad-except  # reported by stop()
+        except Exception as error:  # reported by stop()
             self._errors.append(repr(error))
 
     def next_value(self):

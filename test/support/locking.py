@@ -10,7 +10,7 @@ from cluster import BINARY
 PACKAGE = str(pathlib.Path(__file__).resolve().parents[2] / "clients/python")
 sys.path.insert(0, PACKAGE)
 
-import quorate  # noqa: E402  (it is found by the line above)
+import quorate  # noqa: E402
 
 __all__ = ["PACKAGE", "quorate", "command_of", "nodes_of", "quorate_lock"]
 

@@ -18,7 +18,7 @@ from cluster import BINARY, STEADY, Cluster
 from locking import nodes_of, quorate
 from workers import Fleet, Worker
 
-from quorate import aio  # locking.py sets sys.path  # isort: skip
+from quorate import aio  # locking.py sets sys.path
 
 
 def shell(script, **needs):
@@ -110,7 +110,7 @@ def test_a_failed_task_is_retried_up_to_its_limit(shared, tmp_path):
         assert (end.outcome, end.counts["flaky"], end.counts["failed"]) == ("failed", 1, 1)
         (failed,) = run.results("failed")
         with pytest.raises(quorate.TaskFailed, match="failed"):
-            failed.value  # pylint: disable=pointless-statement
+            failed.value
         assert failed.output == b"try\n"
         run.drop()
         with pytest.raises(quorate.NotFound):

@@ -12,8 +12,7 @@ import sys
 import tempfile
 import time
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path += [str(ROOT / "test/support")]
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 
 from age_kinds import KINDS
 from age_run import FULL, RATIO_MAX, SHORT, Comparison, compare_all, runs_of
@@ -21,6 +20,7 @@ from cluster import BINARY
 from verify import describe_machine, output_of
 from verify_report import new_figure, replace_section, table
 
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 BEGIN = "<!-- ./dev verify age --publish writes this -->\n"
 FIGURES = {
     "idle": "idle, % of a core",

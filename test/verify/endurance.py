@@ -18,14 +18,17 @@ import sys
 import tarfile
 import time
 
-HERE = pathlib.Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
-sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis/helpers")]
+sys.path += [
+    str(pathlib.Path(__file__).resolve().parents[1] / folder)
+    for folder in ("support", "redis/helpers")
+]
 
 from endurance_report import Report
 from redis_flows import FRAMEWORKS
 from verify import ISOLATED, describe_machine, output_of
 
+HERE = pathlib.Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
 # Celery, RQ and dramatiq can drop or strand a job if a connection breaks, whatever the server does.
 JOB_FRAMEWORKS = ("sidekiq", "bullmq", "huey")
 # A run hangs if it takes this many seconds more than 1.1 times its duration.

@@ -126,7 +126,8 @@ class Report:
         return "\n".join(
             [
                 self.verdict() + "\n",
-                f"- Command: `./dev verify endurance --minutes {plan['minutes']:g}`, on {plan['date']}",
+                f"- Command: `./dev verify endurance --minutes {plan['minutes']:g}`, on "
+                f"{plan['date']}",
                 f"- Server: {plan['server']}",
                 f"- Host: {plan['machine']}",
                 f"- Slowest write between faults: {self.slowest_write_between_faults():,.0f} ms",

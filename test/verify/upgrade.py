@@ -20,10 +20,9 @@ import threading
 import time
 import uuid
 
-HERE = pathlib.Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
 sys.path += [
-    str(ROOT / folder) for folder in ("test/support", "test/redis/helpers", "clients/python")
+    str(pathlib.Path(__file__).resolve().parents[1] / folder)
+    for folder in ("support", "redis/helpers", "../clients/python")
 ]
 
 import redis
@@ -34,6 +33,8 @@ from redis_random import ONE_GROUP, load_families, parsed, random_commands, run_
 from upgrade_aged import AGED_SETTINGS, AgedCluster
 from verify_servers import count_unequal
 
+HERE = pathlib.Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
 PAUSE_SECONDS_MAX = 2.0
 WRITERS = 3
 # With small logs, each release also has to read the snapshots of the other.

@@ -21,15 +21,18 @@ import subprocess
 import sys
 import time
 
-HERE = pathlib.Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
-sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis/helpers")]
+sys.path += [
+    str(pathlib.Path(__file__).resolve().parents[1] / folder)
+    for folder in ("support", "redis/helpers")
+]
 
 import verify_report
 from cluster import BINARY
 from verify_clients import build_checker
 from verify_session import FAULTS
 
+HERE = pathlib.Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
 # An interruption loses the sessions that are running, and a session's state grows with its length.
 SESSION_SECONDS = 100
 # Seconds until a cluster counts as stuck, or a history as undecided. Controls are expected to fail.

@@ -140,8 +140,9 @@ class Report:
         word = "FAILED" if self.failures() else "Incomplete" if omitted else "Passed"
         return "\n".join(
             [
-                f"**{word}: {self.total.lost:,} acknowledged writes lost in {len(self.total.cuts):,} "
-                f"power cuts and {len(self.total.damages):,} damaged files.**",
+                f"**{word}: {self.total.lost:,} acknowledged writes lost in "
+                f"{len(self.total.cuts):,} power cuts and {len(self.total.damages):,} damaged "
+                "files.**",
                 *(f"- {line}" for line in self.failures()),
                 *(f"- Not tested: {line}" for line in omitted),
             ]

@@ -6,7 +6,7 @@ import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
 
-from tidy import check  # noqa: E402  (the path must be set first)
+from tidy import check
 
 
 def main(arguments):

@@ -28,11 +28,20 @@ FOUNDATIONS = {
     ("kv", "src/server/access/node_authenticator."): "the home of a user is a keyspace",
     ("kv", "src/server/backup/backups."): "a restore obeys the memory limit of keys",
     ("kv", "src/server/config/provisioning_spec."): "the file declares keyspaces",
-    ("kv", "src/server/services/default_keyspace_binder."): "it tells the API of keys where they are",
+    (
+        "kv",
+        "src/server/services/default_keyspace_binder.",
+    ): "it tells the API of keys where they are",
     ("kv", "src/server/monitors/long_command_monitor."): "only Redis commands can run for long",
     ("kv", "src/server/monitors/memory_monitor."): "keys are the only data that a node may evict",
-    ("kv", "src/server/monitors/spill_monitor."): "only the values of keys spill under the memory limit",
-    ("kv", "src/server/services/cache_service_host."): "a cache region holds the keys of a keyspace",
+    (
+        "kv",
+        "src/server/monitors/spill_monitor.",
+    ): "only the values of keys spill under the memory limit",
+    (
+        "kv",
+        "src/server/services/cache_service_host.",
+    ): "a cache region holds the keys of a keyspace",
     ("kv", "src/server/services/resp_"): "a command of Redis is a transaction on keys",
     ("kv", "src/server/console/sampler."): "the same",
 }

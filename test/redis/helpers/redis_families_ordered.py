@@ -475,7 +475,8 @@ LONG_STREAMS = (
         "! XDEL key ids",
         "! XRANGE key ( id | - ) ( id | + ) [ COUNT count ]",
         "! XREVRANGE key ( id | + ) ( id | - ) [ COUNT count ]",
-        "XGROUP CREATE key 'g 0 ; XGROUP CREATECONSUMER =key 'g 'c ; XGROUP CREATECONSUMER =key 'g 'd",
+        "XGROUP CREATE key 'g 0 ; XGROUP CREATECONSUMER =key 'g 'c ; XGROUP CREATECONSUMER =key "
+        "'g 'd",
         "! XREADGROUP GROUP 'g 'c COUNT length STREAMS key ( > | id )",
         "! XCLAIM key 'g 'd 0 ids [ FORCE ] [ JUSTID ]",
         ("! XINFO STREAM key", same_info),

@@ -151,7 +151,9 @@ SUITES = {
     "redis-py": PytestSuite(
         *(
             f"tests/test_{name}.py"
-            for name in "commands pipeline pubsub scripting function lock monitor encoding hash".split()
+            for name in (
+                "commands pipeline pubsub scripting function lock monitor encoding hash"
+            ).split()
         ),
         "-m",
         "not onlycluster and not redismod",

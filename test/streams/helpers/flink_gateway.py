@@ -171,8 +171,9 @@ class Gateway:
                     {
                         "errors": [
                             "Internal server error.",
-                            "<Exception on server side:\norg.apache.Some: x\n"
-                            "\tat a.b(C.java:1)\nCaused by: org.apache.flink.Bad: no such function\n\tat d>",
+                            "<Exception on server side:\norg.apache.Some: x\n\tat "
+                            "a.b(C.java:1)\nCaused by: org.apache.flink.Bad: no such "
+                            "function\n\tat d>",
                         ]
                     },
                 )

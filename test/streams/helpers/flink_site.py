@@ -18,7 +18,7 @@ from stream_engine import ENGINE, ROOT
 from waiting import wait_until
 
 sys.path.append(str(ROOT / "bench/streams"))
-import flink  # noqa: E402  pylint: disable=wrong-import-position
+import flink
 
 WITHIN = 1800  # seconds; only a job that hangs takes this long
 # A result is final if it has not changed during this many checkpoints.
