@@ -79,7 +79,6 @@ PROGRAMS = {
     "bin/id": "echo 0",
     # Finds no header and no library, unless the file `headers` exists.
     "bin/c++": '[ -e "$TREE/headers" ] && echo "$TREE/headers"',
-    "bin/clang-format-14": 'echo "$@"',
     "bin/cmake": 'echo "cmake $*" >>"$TREE/calls"; cp "$TREE/rules" "build/$2/build.ninja"',
     "bin/ctest": 'echo "ctest $*" >>"$TREE/calls"',
     "bin/npm": "mkdir -p node_modules",
@@ -87,6 +86,8 @@ PROGRAMS = {
     "bin/node": "echo 26",
     "bin/compiler": COMPILER,
     "bin/program": PROGRAM,
+    "build/formatters/bin/clang-format": 'echo clang-format "$@"',
+    "build/formatters/bin/ruff": 'echo ruff "$@"',
     "build/venv/bin/pytest": PROGRAM,
     "programs/stream/duckdb/fetch": 'echo "$TREE/programs"',
 }
@@ -117,6 +118,8 @@ class Tree(unittest.TestCase):
             "calls",
             "missing",
             "test/requirements.txt",
+            "tools/tidy/requirements.txt",
+            "build/formatters/requirements",
             "build/venv/requirements",
             "build/venv-locust/requirements",
             "web/package-lock.json",
@@ -204,13 +207,22 @@ class Tree(unittest.TestCase):
 
 
 class Format(Tree):
+    def setUp(self):
+        super().setUp()
+        self.git("add", ".")
+        self.git("commit", "-q", "-m", "tools")
+
     def test_format_succeeds_if_there_is_nothing_to_format(self):
         self.assertEqual(self.call("./dev", "format"), (0, ""))
 
-    def test_format_skips_generated_files(self):
-        for name in ("src/a.cc", "src/gen/b.cc", "c.txt"):
+    def test_format_uses_the_pinned_formatters_and_skips_generated_files(self):
+        self.script("bin/ruff", "exit 1")
+        for name in ("src/a.cc", "src/gen/b.cc", "c.txt", "d.py"):
             self.write(name)
-        self.assertEqual(self.call("./dev", "format"), (0, "-i src/a.cc\n"))
+        self.assertEqual(
+            self.call("./dev", "format"),
+            (0, "clang-format -i src/a.cc\nruff format --quiet --no-cache d.py\n"),
+        )
 
 
 class Help(Tree):

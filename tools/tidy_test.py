@@ -4,11 +4,11 @@
 import pathlib
 import sys
 import tempfile
-import unittest
+import unittest.mock
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 
-from tidy import check, cpp, declarations, hooks, layers, services, tree
+from tidy import check, cpp, declarations, formatting, hooks, layers, services, tree
 
 MARKER = "todo".upper()  # tidy checks this file too
 LICENCE = "// SPDX-License-Identifier: Apache-2.0\n"
@@ -734,6 +734,24 @@ class Tidy(unittest.TestCase):
             [each for each in found if each.startswith(("src/node/a", "src/node/b"))],
             ["src/node/a.cc:3: the format differs: run ./dev format --all [format]"],
         )
+
+    def test_ruff_checks_the_python_files_and_their_format(self):
+        files = {"ruff.toml": '[lint]\nselect = ["F"]\n', "tools/c.py": PYTHON + "c = 1\n"}
+        files |= {"tools/a.py": PYTHON + "import os\n", "tools/b.py": PYTHON + "b  = 1\n"}
+        self.assertEqual(
+            self.findings(files),
+            [
+                "tools/a.py:2: F401: `os` imported but unused [ruff]",
+                "tools/b.py:2: the format differs: run ./dev format --all [format]",
+            ],
+        )
+
+    def test_another_version_of_a_formatter_is_refused(self):
+        with unittest.mock.patch.dict(formatting.VERSIONS, ruff="0.1"):
+            self.assertEqual(
+                self.findings({"ruff.toml": ""}),
+                ["ruff.toml:1: ruff 0.1 is not in PATH: run ./dev tidy [format]"],
+            )
 
     def test_purity_rules_apply_only_to_pure_folders(self):
         text = LICENCE + "#include <thread>\ndouble load;\n"
