@@ -20,14 +20,17 @@ import sys
 import tempfile
 import time
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path += [str(ROOT / "test" / folder) for folder in ("support", "redis", "verify")]
+sys.path += [
+    str(pathlib.Path(__file__).resolve().parents[2] / "test" / folder)
+    for folder in ("support", "redis/helpers", "verify")
+]
 
 import machine
 from cluster import BINARY, Cluster
 from redis_servers import connect
 from upgrade import build_previous_release
 
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 GROWTH_MAX = 1.02
 ROUNDS = 3  # the minimum is reported, since a new log segment only adds work
 VALUE = "v" * 100
