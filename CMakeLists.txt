@@ -1,5 +1,10 @@
-cmake_minimum_required(VERSION 3.25...4.4)
+include(cmake/versions.cmake)
+quorate_require(CMake ${CMAKE_VERSION} 4.4)
+cmake_minimum_required(VERSION 4.4)
 project(quorate VERSION 0.4.0 LANGUAGES CXX)
+quorate_require_compiler()
+find_package(Python3 REQUIRED COMPONENTS Interpreter)
+quorate_require(Python ${Python3_VERSION} 3.15)
 
 list(APPEND CMAKE_MODULE_PATH ${CMAKE_SOURCE_DIR}/cmake)
 enable_testing()

@@ -54,14 +54,13 @@ elseif(QUORATE_SANITIZE STREQUAL "fuzzer")
                       -fprofile-instr-generate -fcoverage-mapping)
   add_link_options(-fsanitize=address,undefined -fprofile-instr-generate)
 elseif(QUORATE_SANITIZE STREQUAL "thread")
-  # The preset uses Clang, whose runtime triples the memory of a program. That of GCC 12 multiplies
-  # it by five, and is slower. Older versions of Clang do not define the macro itself.
-  add_compile_options(-fsanitize=thread -D__SANITIZE_THREAD__)
+  # The preset uses Clang, whose runtime needs less memory and time than that of GCC.
+  add_compile_options(-fsanitize=thread)
   add_link_options(-fsanitize=thread)
 endif()
 if(QUORATE_HARDEN)
   # These are the flags of dpkg-buildflags for hardening=+all, plus the stack probes of Debian 13.
-  # Debian's compilers make position-independent programs by default.
+  # The compilers of conda and Debian make position-independent programs by default.
   add_compile_options(-fstack-protector-strong -fstack-clash-protection
                       -Wformat -Werror=format-security -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
   add_link_options(-Wl,-z,relro -Wl,-z,now)

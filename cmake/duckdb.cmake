@@ -16,7 +16,6 @@ if(NOT EXISTS ${QUORATE_DUCKDB}/include/duckdb/planner/binder.hpp)
                       "duckdb/planner/binder.hpp, which the stream engine needs. ${duckdb_advice}")
 endif()
 
-find_package(Python3 3.11 REQUIRED COMPONENTS Interpreter)
 execute_process(COMMAND ${Python3_EXECUTABLE} -c [[
 import ctypes, sys
 version = ctypes.CDLL(sys.argv[1]).duckdb_library_version

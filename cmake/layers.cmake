@@ -73,6 +73,11 @@ function(quorate_program name source layer)
   file(RELATIVE_PATH source ${CMAKE_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR}/${source})
   quorate_add_sources(${name} ${layer} ${source})
   quorate_link(${name} ${layer})
+  # The C++ library of the system may be older than the compiler. A client's command also starts a
+  # third faster. The sanitizers intercept functions of the shared library.
+  if(NOT QUORATE_SANITIZE)
+    target_link_options(${name} PRIVATE -static-libstdc++ -static-libgcc)
+  endif()
   set_target_properties(${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR})
 endfunction()
 

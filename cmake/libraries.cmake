@@ -2,7 +2,6 @@
 # their precompiled headers.
 find_package(Threads REQUIRED)
 find_package(OpenSSL REQUIRED)
-find_package(Python3 3.11 REQUIRED COMPONENTS Interpreter)
 
 # Only the programs that use a library need it to be installed, so the linker looks for these.
 foreach(library IN ITEMS uring=uring zlib=z zstd=zstd rdkafka=rdkafka
@@ -51,6 +50,10 @@ quorate_joined_source(source boost boost/asio/impl/src.hpp boost/asio/ssl/impl/s
                       boost/json/src.hpp)
 add_library(boost STATIC EXCLUDE_FROM_ALL ${source} cmake/boost_throw.cc)
 target_compile_options(boost PRIVATE ${QUORATE_HOT})
+if(QUORATE_PROFILE STREQUAL "use")
+  # The system's ar has no plugin for this compiler, so it finds symbols only in machine code.
+  target_compile_options(boost PRIVATE -ffat-lto-objects)
+endif()
 target_compile_definitions(boost PRIVATE BOOST_BEAST_SOURCE)  # instantiates the parser
 target_link_libraries(boost PUBLIC OpenSSL::SSL OpenSSL::Crypto)
 

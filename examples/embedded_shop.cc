@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Example: stores user sessions, a feature flag and a rate limiter in a Quorate node that is
 // embedded in this program. Install the library (docs/reference/embedding.md), and then run:
-//   c++ -std=c++20 embedded_shop.cc $(pkg-config --cflags --libs quorate) && ./a.out [DIRECTORY]
+//   c++ -std=c++23 embedded_shop.cc $(pkg-config --cflags --libs quorate) && ./a.out [DIRECTORY]
 #include <quorate/database.h>
 
 #include <cstdlib>

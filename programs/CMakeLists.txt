@@ -28,8 +28,6 @@ quorate_layer(programs/dev COLD DEPENDS programs/server programs/system server)
 quorate_program(quorate quorate/quorate_main.cc programs/quorate)
 quorate_program(quorate-dev dev/dev_main.cc programs/dev)
 foreach(program IN ITEMS quorate quorate-dev)
-  # A client's command lasts a few milliseconds, of which the dynamic linker would take a third.
-  target_link_options(${program} PRIVATE $<$<CONFIG:Release>:-static-libstdc++ -static-libgcc>)
   target_link_libraries(${program} PRIVATE jemalloc)
   add_dependencies(tests ${program})
 endforeach()

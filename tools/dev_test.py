@@ -7,6 +7,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import time
 import unittest
@@ -23,6 +24,7 @@ COPIED = (
     "tools/soak.py",
     "tools/summary.py",
     "tools/pending",
+    "tools/toolchain",
     "tools/tidy/layers.py",
     "tools/tidy/tree.py",
     "docs/internals/layers.md",
@@ -72,18 +74,36 @@ for name; do
   printf '%s:\\n  Installed: (none)\\n  Candidate: %s\\n' "$name" "$version"
 done
 """
+# Finds no header and no library, unless the file `headers` exists.
+GCC = """
+case "$*" in
+  *-print-sysroot) ;;
+  *-dumpfullversion) echo 16.1.0 ;;
+  *) [ -e "$TREE/headers" ] && echo "$TREE/headers" ;;
+esac
+"""
+CMAKE = """
+if [ "$1" = --version ]; then echo "cmake version 4.10.0"; exit; fi
+echo "cmake $*" >>"$TREE/calls"
+cp "$TREE/rules" "build/$2/build.ninja"
+"""
+# Installs the programs of the folder `offered`.
+MICROMAMBA = """
+echo "micromamba $*" >>"$TREE/calls"
+mkdir -p "$4/conda-meta" && cp -r "$TREE/offered/." "$4/bin"
+"""
 PROGRAMS = {
     "bin/dpkg-query": 'grep -qx "$3" "$TREE/missing" || echo installed',
     "bin/apt-get": 'echo "apt-get $*" >>"$TREE/calls"',
     "bin/apt-cache": APT_CACHE,
     "bin/id": "echo 0",
-    # Finds no header and no library, unless the file `headers` exists.
-    "bin/c++": '[ -e "$TREE/headers" ] && echo "$TREE/headers"',
-    "bin/cmake": 'echo "cmake $*" >>"$TREE/calls"; cp "$TREE/rules" "build/$2/build.ninja"',
+    "bin/c++": GCC,
+    "bin/cmake": CMAKE,
+    "bin/go": "echo go version go1.27.1 linux/amd64",
     "bin/ctest": 'echo "ctest $*" >>"$TREE/calls"',
     "bin/npm": "mkdir -p node_modules",
     "bin/chromium": "",
-    "bin/node": "echo 26",
+    "bin/node": "echo v26.1.0",
     "bin/compiler": COMPILER,
     "bin/program": PROGRAM,
     "build/formatters/bin/clang-format": 'echo clang-format "$@"',
@@ -131,7 +151,7 @@ class Tree(unittest.TestCase):
         self.git("init", "-q")
         self.git("commit", "-q", "--allow-empty", "-m", "begin")
         self.environment = {
-            "PATH": f"{self.root}/bin:{os.environ['PATH']}",
+            "PATH": f"{self.root}/bin:{os.path.dirname(sys.executable)}:{os.environ['PATH']}",
             "TREE": self.root,
             "HOME": self.root,
             "QUORATE_JOBS": "2",
@@ -251,25 +271,18 @@ class Setup(Tree):
             self.write("headers")
         self.assertEqual(self.read("calls").count("=300 libboost1.81-dev\n"), 1)
 
-    def test_the_default_clang_counts_only_if_the_system_lacks_the_preferred_one(self):
-        self.write("missing", "clang-22\n")
-        for _ in range(2):
-            self.assertEqual(self.call("./dev", "setup", "tsan")[0], 0)
-            self.write("unknown", "clang-22\n")
-        self.assertRegex(self.read("calls"), r"^apt-get update -q\n.*=300 clang-22\n$")
-
     def test_a_system_without_a_package_is_pointed_to_the_container(self):
-        self.write("missing", self.BOOST + "cmake\n")
+        self.write("missing", self.BOOST + "zlib1g-dev\n")
         self.write("unknown", self.BOOST)
         code, output = self.call("./dev", "build")
         self.assertEqual((code, self.read("calls")), (1, "apt-get update -q\n"))
-        self.assertRegex(output, "(?s)libboost1.81-dev or libboost1.83-dev.*podman run")
+        self.assertRegex(output, "(?s)libboost1.81-dev or libboost1.83-dev.*Debian container")
 
     def test_a_system_without_apt_builds_if_it_has_the_libraries(self):
         self.hide("apt-get", "apt-cache", "dpkg-query")
         code, output = self.call("./dev", "build")
         self.assertEqual(code, 1)
-        self.assertRegex(output, "(?s)no apt-get.*libzstd-dev.*podman run")
+        self.assertRegex(output, "(?s)no apt-get.*libzstd-dev.*Debian container")
         self.write("headers")
         self.assertEqual(self.call("./dev", "build")[0], 0)
 
@@ -290,9 +303,76 @@ class Setup(Tree):
         self.assertEqual(self.read("calls").count("=300 mold\n"), 1)
 
 
+class Toolchain(Tree):
+    TOOLS = ".cache/quorate/tools"
+
+    def test_an_old_tool_is_refused_before_anything_is_installed_or_built(self):
+        self.write("missing", "libssl-dev\n")
+        self.hide("micromamba")
+        for program, version, said, package in (
+            ("c++", '[ "$1" = -print-sysroot ] || echo 12.2.0', "GCC 16", "gxx_impl_linux-.*=16"),
+            ("c++", "echo /conda/sysroot/16", "GCC 16", "gxx_impl_linux-.*=16"),
+            ("cmake", "echo cmake version 3.31.6", "CMake 4.4", "cmake=4.4"),
+            ("python3", "echo Python 3.9.2", "Python 3.15", "python=3.15"),
+        ):
+            with self.subTest(version):
+                self.script(f"build/bin/{program}", version)
+                code, output = self.call("./dev", "up")
+                (self.root / "build/bin" / program).unlink()
+                self.assertEqual((code, self.read("calls")), (1, ""))
+                self.assertIn(f"{said} or later is required", output)
+                self.assertRegex(output, f"micromamba create .* -c conda-forge {package}\n$")
+
+    def test_an_old_tool_does_not_stop_a_command_that_does_not_need_it(self):
+        self.script("bin/go", "echo go version go1.19.8 linux/amd64")
+        self.hide("micromamba")
+        self.assertEqual(self.call("./dev", "test")[0], 0)
+        code, output = self.call("./dev", "test", "--all")
+        self.assertEqual(code, 1)
+        self.assertIn("Go 1.27 or later is required, but PATH has 1.19.8", output)
+
+    def test_micromamba_installs_the_old_tools_once_and_only_they_are_used(self):
+        self.script("bin/micromamba", MICROMAMBA)
+        self.script("bin/cmake", "echo cmake version 3.25.1")
+        self.script("bin/node", "echo v18.20.4")
+        for name, text in (("cmake", CMAKE), ("node", "echo v26.1.0"), ("openssl", "")):
+            self.script(f"offered/{name}", text)
+        for _ in range(2):
+            self.assertEqual(self.call("./dev", "build")[0], 0)
+            shutil.rmtree(self.root / "build/bin")  # as in another clone
+        self.assertEqual(
+            self.read("calls").splitlines(),
+            [
+                f"micromamba create -y -p {self.root / self.TOOLS} -c conda-forge "
+                "cmake=4.4 nodejs=26 --quiet",
+                "cmake --preset release -DQUORATE_DUCKDB=",
+                "built quorate",
+            ],
+        )
+        self.call("./dev", "build")
+        self.assertEqual(sorted(os.listdir(self.root / "build/bin")), ["cmake", "node"])
+
+    def test_the_compiler_of_conda_uses_the_libraries_of_the_system(self):
+        self.script("bin/c++", "exit 1")
+        for name in ("c++", "g++"):
+            path = f"{self.TOOLS}/bin/{os.uname().machine}-conda-linux-gnu-{name}"
+            self.script(path, f'echo "$*" >>"$TREE/options"; {GCC}')
+        self.assertEqual(self.call("./dev", "build")[0], 0)
+        self.assertRegex(self.read("options"), "^-specs=builtin.specs .* --sysroot=/ ")
+
+    def test_cmake_refuses_an_old_tool_with_the_same_command(self):
+        self.write(
+            "old.cmake", f"include({ROOT}/cmake/versions.cmake)\nquorate_require(A 3.9 3.15)"
+        )
+        code, output = self.call(shutil.which("cmake"), "-P", "old.cmake")
+        self.assertEqual(code, 1)
+        self.assertIn("requires A 3.15 or later, but found 3.9", output)
+        self.assertIn(self.call("tools/toolchain", "--command")[1], output)
+
+
 class Build(Tree):
     def test_the_server_needs_only_the_packages_of_the_build(self):
-        self.write("missing", "libssl-dev\nlibrdkafka-dev\nspin\npython3-venv\n")
+        self.write("missing", "libssl-dev\nlibrdkafka-dev\nspin\n")
         self.assertEqual(self.call("./dev", "build")[0], 0)
         self.assertRegex(self.read("calls"), r"apt-get install .*=300 libssl-dev\n")
 
@@ -458,16 +538,6 @@ class Gate(Tree):
         )
         self.assertEqual(self.read("calls").count("quorate test ctest"), 1)
         self.assertIn("quorate-sim --gate --first 1 ", self.read("calls"))
-
-    def test_an_old_node_fails_the_browser_tests_unless_a_newer_one_can_be_fetched(self):
-        self.script("bin/node", "echo 18")
-        self.script("bin/npm", 'mkdir -p node_modules; echo "npm $1 $PATH" >>"$TREE/calls"')
-        self.hide("micromamba")
-        code, output = self.call("./dev", "test", "--all")
-        self.assertEqual((code, output.splitlines()[-2]), (1, "FAILED browser"))
-        self.script("fewer/micromamba", "")
-        self.assertEqual(self.call("./dev", "test", "--all")[0], 0)
-        self.assertIn(f"npm test {self.root}/build/node/bin:", self.read("calls"))
 
     def test_a_compiler_warning_fails_only_ci(self):
         self.write("quorate.doubtful")

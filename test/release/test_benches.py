@@ -104,7 +104,7 @@ def test_a_benchmark_that_measures_nothing_fails_the_run(directory, response, co
 
 def test_the_embedded_benchmark_includes_only_installed_headers_and_the_harness():
     included = subprocess.check_output(
-        ["c++", "-std=c++20", "-MM", "-I.", "-Isrc", "-Iclients/include", "bench/kv/embedded.cc"],
+        ["c++", "-std=c++23", "-MM", "-I.", "-Isrc", "-Iclients/include", "bench/kv/embedded.cc"],
         cwd=BENCH.parent,
         text=True,
     )

@@ -91,7 +91,7 @@ def test_the_embedded_example_builds_against_the_cpp_library_alone(packages, tmp
         tmp_path,
     )
     flags = run("pkg-config", "--cflags", "--libs", tmp_path / "lib/pkgconfig/quorate.pc").split()
-    run("c++", "-std=c++20", "share/doc/quorate-cpp/embedded_shop.cc", *flags, cwd=tmp_path)
+    run("c++", "-std=c++23", "share/doc/quorate-cpp/embedded_shop.cc", *flags, cwd=tmp_path)
     assert "new checkout for ada" in run(tmp_path / "a.out", cwd=tmp_path)
 
 

@@ -44,7 +44,6 @@ def program(tmp_path_factory):
     subprocess.run(
         [
             "c++",
-            "-std=c++17",
             "-O0",
             "-o",
             folder / "a_test",

@@ -56,7 +56,7 @@ def _is_ours(file):
         or file.is_transcript
         or file.suffix in (".md", ".py", ".sh")
         or file.name == "CMakeLists.txt"
-        or file.path in ("dev", ".ci/run", "tools/pending")
+        or file.path in ("dev", ".ci/run", "tools/pending", "tools/toolchain")
     )
 
 

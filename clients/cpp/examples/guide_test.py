@@ -60,7 +60,7 @@ def main(compiler, tree, work):
     done = subprocess.run(
         [
             compiler,
-            "-std=c++20",
+            "-std=c++23",
             "-fsyntax-only",
             "-Werror=unused-result",
             f"-I{tree}/clients/include",

@@ -40,7 +40,7 @@ if(PKG_CONFIG)
   execute_process(COMMAND ${PKG_CONFIG} --cflags --libs quorate OUTPUT_VARIABLE flags
                   OUTPUT_STRIP_TRAILING_WHITESPACE COMMAND_ERROR_IS_FATAL ANY)
   separate_arguments(flags UNIX_COMMAND "${flags}")
-  must(c++ -std=c++20 -I${SOURCE}/../../.. ${SOURCE}/remote.cc -o ${WORK}/remote ${flags})
+  must(c++ -std=c++23 -I${SOURCE}/../../.. ${SOURCE}/remote.cc -o ${WORK}/remote ${flags})
   must(${WORK}/remote ${WORK}/data-remote)
 endif()
 file(REMOVE_RECURSE ${WORK})
