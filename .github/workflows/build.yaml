@@ -13,33 +13,30 @@ jobs:
   test:
     runs-on: ubuntu-latest
     container:
-      image: gcc:16
+      image: debian:bookworm
       options: --privileged        # tests cut networks and fill disks of their own
     timeout-minutes: 120
     steps:
       - name: what the checkout needs
         run: apt-get update && apt-get install -y --no-install-recommends git ca-certificates
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: trust the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - name: the compiler cache and DuckDB of an earlier run
-        uses: actions/cache@v4
+      - name: the compiler cache, the tools and DuckDB of an earlier run
+        uses: actions/cache@v6
         with:
           path: |
             ~/.cache/ccache
             ~/.cache/quorate
           key: gate-${{ github.sha }}
           restore-keys: gate-
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: test/verify/checker/go.mod
-      - uses: mamba-org/setup-micromamba@v2
+      - name: micromamba, with which ./dev installs GCC and the other tools
+        uses: mamba-org/setup-micromamba@v3
         with:
-          environment-name: tools
-          create-args: cmake=4.4 python=3.15 nodejs=26
           init-shell: none
-      - name: prefer these tools to Debian's
-        run: echo "$MAMBA_ROOT_PREFIX/envs/tools/bin" >>"$GITHUB_PATH"
       - run: ./dev test --all
 
   package:
@@ -56,16 +53,12 @@ jobs:
     steps:
       - name: what the checkout needs
         run: apt-get update && apt-get install -y --no-install-recommends git ca-certificates
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # The soak tests and the site have libraries that Debian 12's Python is too old for.
-      - uses: mamba-org/setup-micromamba@v2
+      - name: micromamba, with which ./dev installs GCC and the other tools
+        uses: mamba-org/setup-micromamba@v3
         with:
-          environment-name: tools
-          create-args: python=3.15
           init-shell: none
-      - name: prefer this Python to Debian's
-        run: echo "$MAMBA_ROOT_PREFIX/envs/tools/bin" >>"$GITHUB_PATH"
       - run: ./dev package --optimized
       - name: run the release files
         # Podman cannot keep its images on the overlay file system of this container.
@@ -73,7 +66,7 @@ jobs:
           TMPDIR="$RUNNER_TEMP" QUORATE_PACKAGES=build/package \
             ./dev pytest --soak test/release/test_package.py
       - run: ./dev docs
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.architecture }}
           path: build/package/
@@ -85,7 +78,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
       - name: join the files of both architectures
         run: |
           (cd amd64 && sha256sum --check SHA256SUMS)

@@ -13,34 +13,29 @@ jobs:
   soak:
     runs-on: ubuntu-latest
     container:
-      image: gcc:16
+      image: debian:bookworm
       options: --privileged --init # tests cut networks and fill disks of their own
     timeout-minutes: 330
     steps:
       - name: what the checkout needs
         run: apt-get update && apt-get install -y --no-install-recommends git ca-certificates
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: trust the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: the foreign test suites come from Debian's source packages
         run: |
           sed -i 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources
           apt-get update
-      - name: tools/package needs Debian's compiler, which this image has renamed
-        run: update-alternatives --install /usr/bin/c++ c++ /usr/bin/g++.orig 999
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: test/verify/checker/go.mod
-      - uses: mamba-org/setup-micromamba@v2
+      - name: micromamba, with which ./dev installs GCC and the other tools
+        uses: mamba-org/setup-micromamba@v3
         with:
-          environment-name: tools
-          create-args: cmake=4.4 python=3.15 nodejs=26 openjdk=25
           init-shell: none
-      - name: prefer these tools to Debian's
-        run: echo "$MAMBA_ROOT_PREFIX/envs/tools/bin" >>"$GITHUB_PATH"
       # Podman cannot keep its images on the overlay file system of this container.
       - run: TMPDIR="$RUNNER_TEMP" ./dev soak --minutes 300 --complete
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: soak-logs

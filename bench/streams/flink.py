@@ -31,7 +31,7 @@ JARS = (
     f"{CLASSES}:flink-sql-connector-kafka:5.0.0-2.2",
     f"{CLASSES}:flink-sql-gateway:{VERSION}",
     f"{CLASSES}:flink-sql-gateway-api:{VERSION}",
-    "org.duckdb:duckdb_jdbc:2.0.0.0",
+    "org.duckdb:duckdb_jdbc:2.0.0.1",
 )
 OUR_SOURCES = ROOT / "programs/stream/flink/java"
 START_WITHIN = 90

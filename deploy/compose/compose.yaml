@@ -45,7 +45,7 @@ services:
     volumes: ["db3:/data"]
 
   load-balancer:
-    image: haproxy:2.6
+    image: haproxy:3.4
     restart: on-failure:10
     environment: {QUORATE_COMPOSE: "1"}
     ports: ["127.0.0.1:7001:7001", "127.0.0.1:8001:8001"]
@@ -67,7 +67,7 @@ services:
     depends_on: [db1, db2, db3]
 
   kafka:
-    image: apache/kafka:4.1.0
+    image: apache/kafka:4.4.0
     profiles: [kafka]
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["kafka:/var/lib/kafka/data"]
@@ -86,7 +86,7 @@ services:
       KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: "1"
 
   prometheus:
-    image: prom/prometheus:v2.42.0
+    image: prom/prometheus:v3.17.1
     profiles: [monitoring]
     ports: ["127.0.0.1:9090:9090"]
     volumes:
@@ -94,7 +94,7 @@ services:
       - ../prometheus/alerts.yaml:/etc/prometheus/alerts.yaml:ro,z
 
   grafana:
-    image: grafana/grafana:11.6.0
+    image: grafana/grafana:13.3.2
     profiles: [monitoring]
     environment: {GF_AUTH_ANONYMOUS_ENABLED: "true"}
     ports: ["127.0.0.1:3000:3000"]

@@ -4,6 +4,9 @@
   <groupId>quorate.test</groupId>
   <artifactId>restart</artifactId>
   <version>1</version>
+  <properties>
+    <maven.compiler.release>25</maven.compiler.release>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>redis.clients</groupId>

@@ -9,6 +9,9 @@
   </parent>
   <groupId>quorate.test</groupId>
   <artifactId>shop</artifactId>
+  <properties>
+    <java.version>25</java.version>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>org.springframework.boot</groupId>
