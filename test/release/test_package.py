@@ -81,6 +81,30 @@ def test_the_package_of_the_stream_engine_brings_its_libraries(packages, tmp_pat
 
 
 @pytest.mark.soak
+@pytest.mark.parametrize("suite", ["bookworm", "trixie"], ids=["debian-12", "debian-13"])
+def test_every_packaged_program_starts_on_a_clean_system(packages, suite, tmp_path):
+    """The system has only the libraries that the packages declare, and no compiler."""
+    (tmp_path / "check").write_text("""
+        apt-get install -y --no-install-recommends /root/*.deb >&2
+        tar -xf /root/*.tar.gz --strip-components=1 -C /root
+        for program in /root/quorate /usr/bin/quorate*; do $program --help >/dev/null; done
+        [ -e /usr/bin/quorate-stream ] || exit 0
+        # DuckDB uses the C++ library of the system, and its exceptions must reach the program.
+        echo "SELECT 'none'::INTEGER" >/root/job.sql
+        quorate stream run /root/job.sql 2>&1 | grep "Could not convert string 'none'"
+        """)
+    files = [*packages.glob("*.deb"), *packages.glob("quorate-*-linux-*.tar.gz")]
+    run(
+        "mmdebstrap",
+        "--variant=apt",
+        *(f"--customize-hook=copy-in {file} /root" for file in [*files, tmp_path / "check"]),
+        '--customize-hook=chroot "$1" sh -ex /root/check',
+        suite,
+        "/dev/null",
+    )
+
+
+@pytest.mark.soak
 def test_the_embedded_example_builds_against_the_cpp_library_alone(packages, tmp_path):
     run(
         "tar",
@@ -115,6 +139,7 @@ def missing_hardening(program):
         "RELRO": "GNU_RELRO",
         "BIND_NOW": "BIND_NOW",
         "non-executable stack": r"GNU_STACK.* RW ",
+        "relative library path": r"(?s)\A(?!.*path: \[([^]]*:)?/)",
         "stack protector": r"GNU C.* -fstack-protector-strong(?!.*-fno-stack-protector)",
     }
     # The static server has no symbols, but it is linked from the objects of the dynamic one.
@@ -155,6 +180,8 @@ def test_every_packaged_program_is_hardened(packages, tmp_path):
         ("-Wl,-z,norelro", ["RELRO"]),
         ("-Wl,-z,lazy", ["BIND_NOW"]),
         ("-Wl,-z,execstack", ["non-executable stack"]),
+        ("-Wl,-rpath,$ORIGIN/../lib", []),
+        ("-Wl,-rpath,$ORIGIN:/opt/gcc/lib", ["relative library path"]),
         ("-fno-stack-protector", ["stack protector"]),
         ("-U_FORTIFY_SOURCE", ["fortify"]),
     ],
@@ -170,6 +197,7 @@ def test_the_build_options_pass_the_hardening_check(option, missing, tmp_path):
         "gcc",
         "-Og",
         "-s",
+        "-static-libgcc",
         *options,
         option,
         "-o",
@@ -187,9 +215,17 @@ def test_the_build_options_pass_the_hardening_check(option, missing, tmp_path):
 @pytest.mark.soak
 def test_the_list_of_dependencies_has_versions_and_licences(packages):
     text = next(packages.glob("quorate-dependencies-*.md")).read_text()
-    for name in ("OpenSSL", "Boost", "Lua", "librdkafka", "DuckDB", "preact"):
+    for name in (
+        "GCC runtime libraries",
+        "OpenSSL",
+        "Boost",
+        "Lua",
+        "librdkafka",
+        "DuckDB",
+        "preact",
+    ):
         assert re.search(rf"^\| {name} \| \d\S+ \| [A-Z]", text, re.M), name
-    assert re.search(r"^\| python3 \| 3\.", text, re.M)
+    assert re.search(r"^\| python \| 3\.15\.", text, re.M)
 
 
 @pytest.mark.soak
@@ -315,6 +351,26 @@ def podman(images, request):
     if request.node.failed:
         images.print_logs()
     images.remove_containers()
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")
+@pytest.mark.parametrize("python", ["python3", "/usr/bin/python3"])
+def test_the_image_runs_a_job_of_the_client_with_the_current_python(podman, python):
+    program = """
+import ssl, sys
+from quorate import aio, streams
+assert ssl.create_default_context().get_ca_certs()
+def version(row):
+    return {"version": "{}.{}".format(*sys.version_info)}
+job = streams.Job("job")
+numbers = job.source("numbers", {"n": int}, connector="generator", rows=1, values="n")
+print(numbers.map(version, {"version": str}).collect()[0]["version"])
+"""
+    script = f"cat >/tmp/job.py; {python} /tmp/job.py"
+    options = ["--rm", "-i", "--network=none", "--entrypoint", "sh"]
+    printed = podman("run", *options, podman.image, "-ec", script, input=program)
+    assert printed == (ROOT / ".python-version").read_text()
 
 
 def on_network(network, number, hosts):
