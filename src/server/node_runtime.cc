@@ -391,8 +391,7 @@ void NodeRuntime::open_spill_files() {
     node::CrashLoopGuard::on_disk_failure();
     std::_Exit(EXIT_FAILURE);
   });
-  const MemoryMonitor::Limits limits = memory_limits(config_);
-  SpillMonitor::prepare(config_, std::min(limits.configured, limits.upper_bound),
+  SpillMonitor::prepare(config_, MemoryMonitor::limit_at_start(memory_limits(config_), *disk_),
                         spill_->table_budget());
 }
 
@@ -418,6 +417,8 @@ Status NodeRuntime::open_node() {
   options.cache.mutex = options_.cache_mutex;
   options.volatile_rules = kv::make_volatile_rules(large_replies_.get());
   options.on_progress = progress_logger(log_, clock_);
+  options.make_room =
+      std::bind_front(&state::TableSpillBudget::make_room_for_loading, &spill_->table_budget());
   RETURN_IF_ERROR(prepare_crash_guard(options));
   Result<std::unique_ptr<node::Node>> opened_node =
       node::Node::open({clock_, *loop_, *disk_, *compressing_net_, registry_}, options);
@@ -437,10 +438,10 @@ Status NodeRuntime::open_node() {
   spill_monitor_ = std::make_unique<SpillMonitor>(
       SpillMonitor::Dependencies{config_, *node_, spill_->table_budget(), metrics_, log_});
   memory_monitor_ = std::make_unique<MemoryMonitor>(
-      MemoryMonitor::Dependencies{*node_, *kv_, *spill_monitor_, metrics_, log_},
+      MemoryMonitor::Dependencies{*node_, *disk_, *kv_, *spill_monitor_, metrics_, log_},
       memory_limits(config_));
-  disk_monitor_ =
-      std::make_unique<DiskMonitor>(DiskMonitor::Dependencies{config_, *node_, metrics_, log_});
+  disk_monitor_ = std::make_unique<DiskMonitor>(
+      DiskMonitor::Dependencies{config_, *node_, spill_->table_budget().blocks, metrics_, log_});
   long_commands_ = std::make_unique<LongCommandMonitor>(*node_, log_);
   skip_voting_ = std::make_unique<SkipVoting>(*node_, *disk_);
   backups_ = std::make_unique<Backups>(Backups::Dependencies{*node_, *kv_, *placement_, log_});
@@ -668,6 +669,7 @@ resp::Frontend::Options NodeRuntime::frontend_options() {
                               .fence_bytes = memory_monitor_->fences().bytes,
                               .spilled_bytes = spill_monitor_->spilled_bytes(),
                               .spilled_bytes_max = spill_monitor_->spilled_bytes_max(),
+                              .spill_file_bytes = spill_monitor_->file_bytes(),
                               .cold_reads = spill_monitor_->cold_reads()};
   };
   options.authenticator = authenticator_.get();

@@ -12,6 +12,7 @@
 
 #include <cstdint>
 #include <cstring>
+#include <map>
 #include <string_view>
 
 #include "state/spill.h"
@@ -52,18 +53,26 @@ class ColdRecords {
     record_bytes_ -= stub.record_bytes;
     release(stub);
   }
+  // Undoes remove(). REQUIRES: collect_garbage() was not called in between.
+  void undo_remove(const ColdStub& stub) {
+    record_bytes_ += stub.record_bytes;
+    retain(stub);
+  }
   // Frees the memory and the disk space of removed records, and invalidates all views.
   void collect_garbage();
 
   // Returns the verified record. This call may block. If the record is damaged, the process ends,
-  // and its next start rebuilds the table from the snapshot and the log.
+  // and its next start rebuilds the table from the snapshot and the log. A large record is verified
+  // only once until the next collect_garbage().
   [[nodiscard]] std::string_view read(const ColdStub& stub) const;
   // Starts to read a record. Returns false if that is not needed.
   bool prefetch(const ColdStub& stub) const { return store_.prefetch(stub.item()); }
+  // Waits until a record is in the page cache.
+  void load(const ColdStub& stub) const { store_.load(stub.item()); }
 
   // The number of reads on this node that have waited for the disk.
   [[nodiscard]] uint64_t blocking_reads() const { return budget_.blocking_reads; }
-  [[nodiscard]] bool has_garbage() const { return store_.has_garbage(); }
+  [[nodiscard]] bool has_garbage() const { return store_.has_garbage() || !verified_.empty(); }
   [[nodiscard]] size_t memory_bytes() const { return store_.memory_bytes(); }
   [[nodiscard]] uint64_t file_bytes() const { return store_.file_bytes(); }
   // The size of all records that were not removed, whether they are in a file yet or not.
@@ -76,6 +85,7 @@ class ColdRecords {
   SpillStore store_;  // always pinned, except inside collect_garbage()
   uint64_t end_address_ = 0;
   uint64_t record_bytes_ = 0;
+  mutable std::map<uint64_t, std::string_view> verified_;  // large records, by their address
 };
 
 }  // namespace quorate::state

@@ -425,7 +425,10 @@ void GroupMachine::end_speculation(Yielder* yielder) {
 }
 
 Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
-                           std::string& answer, bool* must_retry) const {
+                           std::string& answer, ColdReadProgress* progress) const {
+  if (progress != nullptr) {
+    progress->has_given_up = false;
+  }
   const AnyMachine* const machine = this->service(service);
   if (machine == nullptr) {
     return Status(Code::kInvalidArgument, "this group has no such service");
@@ -437,8 +440,8 @@ Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
     Writer(answer).varint(state_bytes());
   } else if (answer_ready_query(query, *machine, answer)) {
     return Status::success();
-  } else if (must_retry != nullptr) {
-    *must_retry = !machine->try_query(query, now, answer);
+  } else if (progress != nullptr) {
+    progress->has_given_up = !machine->try_query(query, now, answer, *progress);
   } else {
     machine->query(query, now, answer);
   }

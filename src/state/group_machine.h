@@ -119,9 +119,9 @@ class GroupMachine {
   // step as the `hint` of the next. Only step 3 reads the payload. Changes nothing.
   [[nodiscard]] uint64_t prefetch(int step, std::string_view payload, uint64_t hint) const;
   // Runs a query and appends its encoded result to `answer`. Fails if there is no such service.
-  // If `must_retry` is not null, the query may give up and set it; see AnyMachine::try_query().
+  // If `progress` is not null, the query may give up and say so there; see AnyMachine::try_query().
   [[nodiscard]] Status query(ServiceId service, std::string_view query, Stamp now,
-                             std::string& answer, bool* must_retry = nullptr) const;
+                             std::string& answer, ColdReadProgress* progress = nullptr) const;
 
   // A node may route a request with a stale copy of the settings, so the request carries the
   // version (epoch) of that copy (routing.h). Returns true if the epoch matches the group's, or if

@@ -203,6 +203,17 @@ class SnapshotSource {
   virtual bool next(size_t bytes_target, std::string& out) = 0;
 };
 
+// What a query keeps between its attempts; see AnyMachine::try_query(). If each attempt only began
+// again, a query of many cold records would take quadratic time.
+struct ColdReadProgress {
+  // The query may return stale data, so it must not depend on a leader.
+  bool accepts_stale = false;
+  bool has_given_up = false;  // the last attempt has
+  // The records to load into the page cache before the next attempt, and how many of them are done.
+  std::vector<std::string> table_keys = {};
+  size_t loaded_keys = 0;
+};
+
 // The interface through which the node uses a service's machine.
 class AnyMachine {
  public:
@@ -240,9 +251,10 @@ class AnyMachine {
   // checked: the timestamp of the group's newest entry, or the leader's wall time if that is later.
   virtual void query(std::string_view query, Stamp now, std::string& answer) const = 0;
   // Like query(), but gives up if it has waited for the disk several times, and then returns false.
-  // The caller must discard the answer, let the event loop run, and try again.
-  [[nodiscard]] virtual bool try_query(std::string_view bytes, Stamp now,
-                                       std::string& answer) const {
+  // The caller must discard the answer, let the event loop run, and try again with the same
+  // `progress`.
+  [[nodiscard]] virtual bool try_query(std::string_view bytes, Stamp now, std::string& answer,
+                                       ColdReadProgress&) const {
     query(bytes, now, answer);
     return true;
   }

@@ -75,7 +75,7 @@ concept SupportsCompaction = requires(M& machine) { machine.compact(); };
 template <class M>
 concept HasColdRecords = requires(const M& const_machine) {
   { const_machine.table().has_spilled() } -> std::same_as<bool>;
-  const_machine.limit_blocking_reads();
+  &M::try_cold_query;
 };
 
 // A machine that reports how many blocked clients could continue; see AnyMachine::ready_count().
@@ -337,14 +337,14 @@ class MachineAdapter final : public AnyMachine {
   [[nodiscard]] uint64_t digest() const override { return machine_.digest(); }
   void check_invariants() const override { machine_.check_invariants(); }
   [[nodiscard]] size_t memory_bytes() const override { return machine_.memory_bytes(); }
-  [[nodiscard]] bool try_query(std::string_view bytes, Stamp now,
-                               std::string& answer) const override {
+  [[nodiscard]] bool try_query(std::string_view bytes, Stamp now, std::string& answer,
+                               ColdReadProgress& progress) const override {
     if constexpr (HasColdRecords<M>) {
-      const auto limit = machine_.limit_blocking_reads();
-      query(bytes, now, answer);
-      return !machine_.table().is_read_limit_reached();
+      if (machine_.table().has_spilled()) {
+        return machine_.try_cold_query(bytes, now, progress, [&] { query(bytes, now, answer); });
+      }
     }
-    return AnyMachine::try_query(bytes, now, answer);
+    return AnyMachine::try_query(bytes, now, answer, progress);
   }
   [[nodiscard]] uint64_t spilled_bytes() const override {
     if constexpr (requires { machine_.spilled_bytes(); }) {

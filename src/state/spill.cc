@@ -22,9 +22,12 @@ constexpr uint64_t kRetryBytes = 1024 * 1024;
 // sparse block in a file are freed individually. Otherwise a single long-lived message would keep a
 // whole block allocated.
 constexpr uint32_t kSparseDivisor = 8;
-// Two reads of one block count as sequential if at most this many other blocks were read between
-// them. That allows for the consumers of several lists at once.
+// A read of a block is recent if at most this many other blocks were read since. That allows for
+// the consumers of several lists at once.
 constexpr uint64_t kRecentBlocksMax = 64;
+// This many recent reads of a block count as sequential, even if their items are not adjacent.
+// Random reads often meet in a block twice, but hardly ever this often.
+constexpr uint32_t kSequentialReadsMin = 4;
 // A sequential read prefetches this many blocks in each direction. A list may be consumed in the
 // opposite order of its addresses.
 constexpr int kReadAheadBlocks = 3;
@@ -93,6 +96,13 @@ void SpillStore::account_file_bytes(uint64_t before, uint64_t after) {
   }
 }
 
+void SpillStore::set_allocated_bytes(Block& block, uint64_t bytes) {
+  if (budget_ != nullptr) {
+    budget_->allocated_bytes += bytes - block.allocated_bytes;
+  }
+  block.allocated_bytes = bytes;
+}
+
 // ---- changes ------------------------------------------------------------------------------------
 
 void SpillStore::put(const SpillHandle& item, std::string_view bytes, SpillTiming timing) {
@@ -117,7 +127,9 @@ void SpillStore::put(const SpillHandle& item, std::string_view bytes, SpillTimin
   block.live_bytes += item.bytes;
   block.end = std::max(block.end, offset_of(item) + item.bytes);
   (void)update_page_counts(block, item, 1);
-  if (!is_in_file) {
+  if (is_in_file) {
+    set_allocated_bytes(block, rounded_up(block.end, SpillArea::kPageBytes));
+  } else {
     spill_to_fit_budget(number, timing);
   }
 }
@@ -147,7 +159,7 @@ void SpillStore::end_restore(uint64_t end) {
   if (newest != blocks_.end() && newest->second.location == BlockLocation::kFile) {
     load_into_memory(newest->first, newest->second);
   }
-  for (const auto& [number, block] : blocks_) {
+  for (auto& [number, block] : blocks_) {
     if (block.location == BlockLocation::kFile && is_sparse(block)) {
       discard_unused(number, block);
     }
@@ -166,6 +178,7 @@ void SpillStore::load_into_memory(uint64_t block_number, Block& block) {
   block.location = BlockLocation::kMemory;
   in_memory_.insert(block_number);
   account_file_bytes(block.live_bytes, 0);
+  set_allocated_bytes(block, 0);
   (void)remove_from_file(block_number);  // the range may be written again, so do not discard it
 }
 
@@ -243,7 +256,8 @@ void SpillStore::reclaim_space(const SpillHandle& item) {
 }
 
 void SpillStore::drop(Blocks::iterator found) {
-  const auto& [number, block] = *found;
+  auto& [number, block] = *found;
+  set_allocated_bytes(block, 0);
   if (block.location == BlockLocation::kFile && !remove_from_file(number)) {
     area_->discard(address_of(number), rounded_up(block.end, SpillArea::kPageBytes));
   }
@@ -263,8 +277,14 @@ bool SpillStore::remove_from_file(uint64_t block_number) {
   return true;
 }
 
-void SpillStore::discard_unused(uint64_t block_number, const Block& block) {
-  const size_t pages = is_large(block) ? 0 : block_bytes_ / SpillArea::kPageBytes;
+void SpillStore::discard_unused(uint64_t block_number, Block& block) {
+  if (is_large(block)) {
+    return;
+  }
+  const size_t pages = block_bytes_ / SpillArea::kPageBytes;
+  const auto used_pages =
+      std::ranges::count_if(block.items_per_page, [](uint16_t items) { return items != 0; });
+  set_allocated_bytes(block, static_cast<uint64_t>(used_pages) * SpillArea::kPageBytes);
   for (size_t page = 0; page < pages; ++page) {
     const size_t first = page;
     while (page < pages && block.items_per_page[page] == 0) {
@@ -279,7 +299,8 @@ void SpillStore::discard_unused(uint64_t block_number, const Block& block) {
 
 void SpillStore::clear() {
   ASSERT(!is_pinned_, "cannot clear spilled data while a snapshot is in progress");
-  for (const auto& [number, block] : blocks_) {
+  for (auto& [number, block] : blocks_) {
+    set_allocated_bytes(block, 0);
     if (block.location == BlockLocation::kWriting) {
       budget_->writing_bytes -= heap_bytes(block.bytes);
     }
@@ -353,6 +374,7 @@ void SpillStore::on_written(uint64_t block_number, bool is_written, SpillTiming 
     free_bytes(block.bytes);
     block.location = BlockLocation::kFile;
     account_file_bytes(0, block.live_bytes);
+    set_allocated_bytes(block, rounded_up(block.end, SpillArea::kPageBytes));
   }
   // The block may have become sparse or empty before it reached the file. A restore may still fill
   // the unused pages, so end_restore() frees those.
@@ -406,21 +428,35 @@ std::string_view SpillStore::view_of(const SpillHandle& item) const {
   return range.bytes;
 }
 
-// A single read fetches only the pages of its item. A second read in the same block is taken as
-// sequential, and prefetches the block and its neighbours. A read of a neighbour then continues
-// that.
-void SpillStore::read_ahead(Blocks::const_iterator block, const SpillHandle& item) const {
+// Returns true if the read is sequential: its item is adjacent to the one of a recent read, or its
+// block has had several recent reads.
+bool SpillStore::record_read(const Block& block, const SpillHandle& item) const {
   if (read_clock_ == 0 || block_number_of(item) != block_number_of(last_read_)) {
     ++read_clock_;
   }
-  if (!is_recent(std::exchange(block->second.read_at, read_clock_))) {
+  if (!is_recent(std::exchange(block.read_at, read_clock_))) {
+    block.recent_reads = 0;
+  }
+  const auto begin = static_cast<uint32_t>(offset_of(item));
+  const auto end = static_cast<uint32_t>(begin + item.bytes);
+  const bool is_adjacent =
+      block.recent_reads > 0 && (begin == block.last_read_end || end == block.last_read_begin);
+  block.last_read_begin = begin;
+  block.last_read_end = end;
+  return ++block.recent_reads >= kSequentialReadsMin || is_adjacent;
+}
+
+// A random read fetches only the pages of its item. A sequential one prefetches its block and the
+// block's neighbours.
+void SpillStore::read_ahead(Blocks::const_iterator block, const SpillHandle& item) const {
+  if (!record_read(block->second, item)) {
     return;
   }
   const auto prefetch_block = [this](const Blocks::value_type& numbered) {
     const auto& [number, each] = numbered;
     if (each.location == BlockLocation::kFile && !is_large(each) &&
         !is_recent(each.prefetched_at)) {
-      each.prefetched_at = each.read_at = read_clock_;
+      each.prefetched_at = read_clock_;
       area_->prefetch(address_of(number), each.end);
     }
   };
@@ -448,6 +484,13 @@ bool SpillStore::prefetch(const SpillHandle& item) const {
   }
   area_->prefetch(item.address, item.bytes);
   return true;
+}
+
+void SpillStore::load(const SpillHandle& item) const {
+  if (blocks_.at(block_number_of(item)).location == BlockLocation::kFile &&
+      area_->read(item.address, item.bytes).has_blocked) {
+    ++budget_->blocking_reads;
+  }
 }
 
 void SpillStore::report_damage(uint64_t address) const {

@@ -91,6 +91,8 @@ class SpillStore {
   bool read_into(const SpillHandle& item, std::string& out) const;
   // Starts to read an item from its file. Returns false if that is not needed.
   bool prefetch(const SpillHandle& item) const;
+  // Waits until the item is in the page cache, without verifying it.
+  void load(const SpillHandle& item) const;
   // True if any item was found to be damaged.
   [[nodiscard]] bool is_damaged() const { return is_damaged_; }
   // The cost of all calls of read() so far, for AnyMachine::steps(). It does not depend on whether
@@ -121,12 +123,17 @@ class SpillStore {
     uint64_t begin = 0;      // offset in the block
     uint64_t end = 0;        // end of the last item, including removed ones
     uint32_t items = 0;
-    uint64_t live_bytes = 0;  // total size of the live items
+    uint64_t live_bytes = 0;       // total size of the live items
+    uint64_t allocated_bytes = 0;  // its disk space
     BlockLocation location = BlockLocation::kMemory;
     mutable bool has_views = false;  // read() has returned a view into `bytes`
     // The values of read_clock_ at which a part of the block, and all of it, was last requested.
     mutable uint64_t read_at = 0;
     mutable uint64_t prefetched_at = 0;
+    // The number of recent reads, and the offsets between which the last of them was.
+    mutable uint32_t recent_reads = 0;
+    mutable uint32_t last_read_begin = 0;
+    mutable uint32_t last_read_end = 0;
     // Live items per page; unused for a large item.
     std::array<uint16_t, kPagesPerBlock> items_per_page = {};
   };
@@ -141,8 +148,9 @@ class SpillStore {
   void spill_to_fit_budget(uint64_t newest, SpillTiming timing);
   void write(uint64_t block_number, Block& block, SpillTiming timing);
   void on_written(uint64_t block_number, bool is_written, SpillTiming timing);
-  void discard_unused(uint64_t block_number, const Block& block);
+  void discard_unused(uint64_t block_number, Block& block);
   [[nodiscard]] std::string_view view_of(const SpillHandle& item) const;
+  [[nodiscard]] bool record_read(const Block& block, const SpillHandle& item) const;
   void read_ahead(Blocks::const_iterator block, const SpillHandle& item) const;
   [[nodiscard]] bool is_recent(uint64_t clock) const;
   void report_damage(uint64_t address) const;
@@ -164,6 +172,7 @@ class SpillStore {
   [[nodiscard]] bool is_large(const Block& block) const { return block.end > block_bytes_; }
   [[nodiscard]] static bool is_sparse(const Block& block);
   void account_file_bytes(uint64_t before, uint64_t after);
+  void set_allocated_bytes(Block& block, uint64_t bytes);
 
   const uint64_t block_bytes_;
   std::unique_ptr<SpillArea> area_;

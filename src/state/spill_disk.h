@@ -6,11 +6,13 @@
 // deletes leftover files when it starts.
 #pragma once
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/assert.h"
 #include "base/function.h"
@@ -26,12 +28,24 @@ struct SpillBudget {
   uint64_t bytes = 0;          // in memory
   uint64_t writing_bytes = 0;  // the part of `bytes` that is being written to files
   uint64_t file_bytes = 0;
+  uint64_t allocated_bytes = 0;  // the disk space of the files: `file_bytes` plus dead space
   // After a failed write, no write is tried until `bytes` has reached this value. The owner may
   // reset it to zero to allow another attempt.
   uint64_t retry_bytes = 0;
   bool has_failed_write = false;  // the last write has failed
   uint64_t reads = 0;             // the items that were read from files
   uint64_t blocking_reads = 0;    // those of them that had to wait for the disk
+};
+
+// The owner of a table that can spill its records.
+class SpillableTable {
+ public:
+  // Spills about `bytes` of records, including those that the table would rather keep. Returns how
+  // many bytes it has spilled. REQUIRES: no command of the table is in progress.
+  virtual uint64_t force_spill(uint64_t bytes) = 0;
+
+ protected:
+  ~SpillableTable() = default;
 };
 
 // A node-wide memory budget for the tables that can spill their records (Table::spill()). It is
@@ -42,20 +56,46 @@ struct TableSpillBudget {
     record_bytes_min = 1;
     block_bytes = 4096;
   }
+  // True if a cold record of this size may return to memory. One that is in frequent use may
+  // displace other records.
+  [[nodiscard]] bool has_room_for(uint64_t bytes, bool is_frequent) const {
+    const uint64_t limit = is_frequent ? frequent_reload_bytes_max : reload_bytes_max;
+    return memory_bytes + bytes <= limit;
+  }
+  // Spills from all tables if `state_bytes`, the memory of all state machines, is above
+  // `loading_bytes_max`. Returns true if it has spilled anything. REQUIRES: no command is in
+  // progress, as during the start of a node.
+  bool make_room_for_loading(uint64_t state_bytes) {
+    const uint64_t excess = state_bytes - std::min(state_bytes, loading_bytes_max);
+    uint64_t spilled = 0;
+    for (auto table = tables.begin(); table != tables.end() && spilled < excess; ++table) {
+      spilled += (*table)->force_spill(excess - spilled);
+    }
+    return spilled > 0;
+  }
 
   // The owner sets these two limits on `memory_bytes`. Above the first, the tables spill in the
   // background. Above the second, a table also spills before it applies a command.
   uint64_t target_bytes = UINT64_MAX;
   uint64_t bytes_max = UINT64_MAX;
+  // While a snapshot is loaded, nothing is evicted. So this limit also counts evictable memory.
+  uint64_t loading_bytes_max = UINT64_MAX;
+  // Cold records that are read return to memory while `memory_bytes` stays within these limits.
+  uint64_t reload_bytes_max = 0;
+  uint64_t frequent_reload_bytes_max = 0;
+  // The owner advances this coarse clock every UseTracker::kEpoch.
+  uint16_t epoch = 0;
   // These two must not change once a table exists. A smaller record would save too little memory.
   uint64_t record_bytes_min = 128;
   uint64_t block_bytes = 128 * 1024;
 
   // These are sums over the tables, which keep them up to date.
   uint64_t memory_bytes = 0;      // the memory that eviction cannot free
-  uint64_t spillable_bytes = 0;   // the part of it that spilling can free
+  uint64_t evictable_bytes = 0;   // the memory that it can free
+  uint64_t spillable_bytes = 0;   // the part of `memory_bytes` that spilling can free
   uint64_t spillable_tables = 0;  // the tables that have such bytes
   SpillBudget blocks;             // the records that have left their tables
+  std::vector<SpillableTable*> tables;
 };
 
 // The files that hold the data of one SpillStore (spill.h), addressed as a single range of bytes.

@@ -383,5 +383,24 @@ TEST(spill, only_sequential_reads_in_either_direction_start_a_read_ahead) {
   }
 }
 
+TEST(spill, random_reads_that_meet_in_a_block_rarely_start_a_read_ahead) {
+  constexpr size_t kItems = 64'000;
+  constexpr size_t kReads = 10'000;
+  constexpr size_t kItemBytes = 128;
+  StringDisk disk(0);
+  SpillStore spill(SpillArea::kPageBytes);
+  spill.attach_disk(disk);
+  Filled filled(spill);
+  for (size_t item = 0; item < kItems; ++item) {
+    (void)filled.put(kItemBytes);
+    disk.work();
+  }
+  Prng prng(1);
+  for (size_t step = 0; step < kReads; ++step) {
+    (void)spill.read(filled.items[prng.below(kItems)].first);
+  }
+  EXPECT_LT(disk.prefetched_bytes, kReads * kItemBytes);
+}
+
 }  // namespace
 }  // namespace quorate::state

@@ -28,6 +28,12 @@ constexpr uint64_t kRecordBytesMax = limits::kValueBytesMax + 64 * 1024;
 // changes. The last block is shorter, and may be empty.
 constexpr size_t kDigestBlockBytes = 256;
 
+// The memory for the keys of cold records that wait for reload(). Further reads are not remembered.
+constexpr size_t kKeysToReloadBytesMax = 256 * 1024;
+constexpr size_t kKeyToReloadOverheadBytes = 64;
+// load_into_page_cache() keeps this many reads in flight.
+constexpr size_t kPrefetchedRecordsMax = 128;
+
 // Sums the hashes of the record's blocks that contain the offsets from `first` to `last`.
 uint64_t hash_blocks(uint64_t key_hash, std::string_view record, size_t first = 0,
                      size_t last = SIZE_MAX) {
@@ -102,6 +108,14 @@ class Table::TableSnapshotSource final : public SnapshotSource {
     }
   }
 
+  // A snapshot does not count as a use of the record.
+  [[nodiscard]] std::string_view record_of(Ref ref) const {
+    if (table_.is_cold_at(ref)) {
+      return table_.cold_->read(table_.stub_at(ref));
+    }
+    return table_.record_at(ref);
+  }
+
   void release_if_cold(std::string_view old_version) {
     if (old_version.front() == kCold) {
       table_.cold_->release(ColdStub::of(old_version.substr(1)));
@@ -127,7 +141,7 @@ class Table::TableSnapshotSource final : public SnapshotSource {
         old_version.valid() && (!live.valid() || old_version.key() <= live.key());
     const std::string_view key = is_old_version ? old_version.key() : live.key();
     if (!is_old_version) {
-      write(key, live.record(), out);
+      write(key, record_of(live.at_.ref()), out);
     } else if (old_version.record().front() == kPresent) {
       write(key, old_version.record().substr(1), out);
     } else if (old_version.record().front() == kCold) {
@@ -210,6 +224,14 @@ uint64_t Table::digest() const {
 
 Table::LookupHint Table::locate(std::string_view key) const {
   ++work_;
+  LookupHint hint = search(key);
+  if (uses_ != nullptr && hint.found()) [[unlikely]] {
+    record_use_if_large(hint.path_.found);
+  }
+  return hint;
+}
+
+[[gnu::always_inline]] inline Table::LookupHint Table::search(std::string_view key) const {
   ASSERT(key.size() <= kKeyBytesMax);
   LookupHint hint;
   hint.key_ = key;
@@ -263,9 +285,13 @@ void Table::begin_change(const LookupHint& hint, size_t record_bytes) {
   if (snapshot_ != nullptr) {
     preserve_for_snapshot(hint);
   }
-  if (journal_ != nullptr) {
-    journal_->add(hint.key_, hint.found() ? std::optional(record(hint)) : std::nullopt);
+  if (journal_ == nullptr) {
+    return;
   }
+  if (hint.found() && is_cold_at(hint.path_.found)) [[unlikely]] {
+    return journal_->add_stub(hint.key_, entries_.record(hint.path_.found));
+  }
+  journal_->add(hint.key_, hint.found() ? std::optional(record(hint)) : std::nullopt);
 }
 
 void Table::put(const LookupHint& hint, const RecordParts& record) {
@@ -374,7 +400,11 @@ void Table::patch(LookupHint& hint, const RecordPatch& change) {
     preserve_for_snapshot(hint);
   }
   if (is_cold_at(hint.path_.found)) [[unlikely]] {
-    hint.path_.found = replace(hint, {record(hint), {}});
+    hint.path_.found = replace(hint, {cold_->read(stub_at(hint.path_.found)), {}});
+    // If it spilled again at once, each small change would rewrite the whole record.
+    if (uses_ != nullptr) {
+      uses_->set_frequent(hint.path_.found);
+    }
   }
   const std::string_view old = record(hint);
   const size_t end = change.offset + change.bytes.size();
@@ -408,6 +438,9 @@ void Table::move_entry(const LookupHint& hint, Ref target) {
     hash_index_.replace(hint.hash_, hint.path_.found, target);
   }
   ordered_index_.replace(hint.path_.found, target);
+  if (uses_ != nullptr) {
+    uses_->on_moved(hint.path_.found, target);
+  }
   entries_.free(hint.path_.found);
 }
 
@@ -434,6 +467,9 @@ void Table::remove_entry(const LookupHint& hint) {
   begin_change(hint, record_bytes(hint));
   discard_record(hint.path_.found, hash64(hint.key_));
   bytes_ -= hint.key_.size();
+  if (uses_ != nullptr) {
+    uses_->on_freed(hint.path_.found);
+  }
   if (is_hashed(hint.key_)) {
     hash_index_.erase(hint.hash_, hint.path_.found);
   }
@@ -476,7 +512,10 @@ void Table::clear() {
   cold_.reset();
   spill_stats_ = {.written_bytes = spill_stats_.written_bytes};
   spill_hand_ = 0;
-  kept_bytes_in_round_ = 0;
+  kept_bytes_in_round_ = frequent_bytes_in_round_ = 0;
+  uses_.reset();
+  keys_to_reload_.clear();
+  keys_to_reload_bytes_ = 0;
   bytes_ = 0;
   digest_ = 0;
   buffered_ref_ = Slab::kNone;
@@ -490,6 +529,9 @@ void Table::compact() {
     const std::string_view key = entries_.key(to);
     if (ordered_index_.replace(from, to) && is_hashed(key)) {
       hash_index_.replace(hash_index_.hash(key), from, to);
+    }
+    if (uses_ != nullptr) {
+      uses_->on_moved(from, to);
     }
   });
 }
@@ -508,7 +550,96 @@ inline void Table::count_spillable(std::string_view key, std::string_view record
   }
 }
 
-bool Table::spill(uint64_t bytes) {
+void Table::track_use() {
+  if (uses_ == nullptr) {
+    uses_ = std::make_unique<UseTracker>(spill_disk_->table_budget().epoch);
+  }
+}
+
+// Records that are too small to spill would only displace the others from the tracker.
+void Table::record_use_if_large(Ref ref) const {
+  if (entries_.is_cold(ref) || entries_.record(ref).size() >= spilled_record_bytes_min_) {
+    uses_->record_use(ref);
+  }
+}
+
+// A reader holds views into the table, so the record cannot return to memory before reload().
+std::string_view Table::read_cold_record(Ref ref) const {
+  const ColdStub stub = stub_at(ref);
+  if (keys_to_reload_bytes_ < kKeysToReloadBytesMax &&
+      spill_disk_->table_budget().has_room_for(stub.record_bytes, is_frequent(ref)) &&
+      keys_to_reload_.emplace(entries_.key(ref)).second) {
+    keys_to_reload_bytes_ += entries_.key(ref).size() + kKeyToReloadOverheadBytes;
+  }
+  return cold_->read(stub);
+}
+
+// The table's content does not change, so a snapshot in progress needs no copy of the record.
+void Table::reload(uint64_t bytes) {
+  ASSERT(journal_ == nullptr);
+  ++hashed_version_;
+  const BlockingReadLimit read_limit(*this);
+  for (uint64_t reloaded = 0; reloaded < bytes && wants_reload() && !is_read_limit_reached();) {
+    const std::string key = std::move(keys_to_reload_.extract(keys_to_reload_.begin()).value());
+    keys_to_reload_bytes_ -= key.size() + kKeyToReloadOverheadBytes;
+    const LookupHint hint = search(key);
+    if (!hint.found() || !is_cold_at(hint.path_.found)) {
+      continue;
+    }
+    const ColdStub stub = stub_at(hint.path_.found);
+    if (spill_disk_->table_budget().has_room_for(reloaded + stub.record_bytes,
+                                                 is_frequent(hint.path_.found))) {
+      replace(hint, {cold_->read(stub), {}});
+      reloaded += stub.record_bytes;
+    }
+  }
+}
+
+void Table::put_stub(const LookupHint& hint, std::string_view stub) {
+  const ColdStub fields = ColdStub::of(stub);
+  begin_change(hint, fields.record_bytes);
+  const Ref ref = entries_.make(hint.key_, {stub, {}});
+  entries_.mark_cold(ref);
+  if (hint.found()) {
+    discard_record(hint.path_.found, hash64(hint.key_));
+    move_entry(hint, ref);
+  } else {
+    if (is_hashed(hint.key_)) {
+      hash_index_.insert(hint.hash_, ref);
+    }
+    ordered_index_.insert(ref, hint.path_);
+    bytes_ += hint.key_.size();
+  }
+  cold_->undo_remove(fields);
+  bytes_ += fields.record_bytes;
+  digest_ += fields.digest;
+}
+
+std::optional<ColdStub> Table::find_stub(std::string_view key) const {
+  const LookupHint hint = search(key);
+  if (!hint.found() || !is_cold_at(hint.path_.found)) {
+    return std::nullopt;
+  }
+  return stub_at(hint.path_.found);
+}
+
+size_t Table::load_into_page_cache(std::span<const std::string> keys) const {
+  const BlockingReadLimit read_limit(*this);
+  size_t done = 0;
+  for (size_t prefetched = 0; done < keys.size() && !is_read_limit_reached(); ++done) {
+    for (; prefetched < std::min(keys.size(), done + kPrefetchedRecordsMax); ++prefetched) {
+      if (const std::optional<ColdStub> stub = find_stub(keys[prefetched])) {
+        cold_->prefetch(*stub);
+      }
+    }
+    if (const std::optional<ColdStub> stub = find_stub(keys[done])) {
+      cold_->load(*stub);
+    }
+  }
+  return done;
+}
+
+bool Table::spill(uint64_t bytes, SpillScope scope) {
   ASSERT(spill_disk_ != nullptr && journal_ == nullptr);
   if (cold_ == nullptr) {
     cold_ = std::make_unique<ColdRecords>(*spill_disk_);
@@ -522,28 +653,34 @@ bool Table::spill(uint64_t bytes) {
     if (refs.empty()) {
       spill_hand_ = 0;
       spill_stats_.kept_bytes = std::exchange(kept_bytes_in_round_, 0);
+      spill_stats_.frequent_bytes = std::exchange(frequent_bytes_in_round_, 0);
       return true;
     }
     visits_left -= std::min<uint64_t>(visits_left, refs.size());
     for (auto ref = refs.begin(); ref != refs.end() && spilled < bytes; ++ref) {
-      spilled += spill_entry(*ref);
+      spilled += spill_entry(*ref, scope);
       spill_hand_ = *ref + 1;
     }
   }
   return false;
 }
 
-size_t Table::spill_entry(Ref ref) {
+size_t Table::spill_entry(Ref ref, SpillScope scope) {
   const std::string_view key = entries_.key(ref);
   const std::string_view record = entries_.record(ref);
   const size_t bytes = entries_.is_cold(ref) ? 0 : spillable_size(key, record);
   if (bytes == 0) {
     return 0;
   }
-  switch (spill_policy_->decide(key)) {
-    case SpillPolicy::Decision::kSpill: break;
-    case SpillPolicy::Decision::kKeep: kept_bytes_in_round_ += bytes; return 0;
-    case SpillPolicy::Decision::kUndecided: return 0;
+  using Decision = SpillPolicy::Decision;
+  switch (scope == SpillScope::kAll ? Decision::kSpill : spill_policy_->decide(key, record)) {
+    case Decision::kSpill: break;
+    case Decision::kKeep: kept_bytes_in_round_ += bytes; return 0;
+    case Decision::kUndecided: return 0;
+  }
+  if (scope == SpillScope::kIdle && is_frequent(ref)) {
+    frequent_bytes_in_round_ += bytes;
+    return 0;
   }
   const ColdStub stub = cold_->add(record, digest_of(key, record));
   const std::string_view head = record.substr(0, spill_policy_->head_bytes(key, record));
@@ -573,7 +710,8 @@ size_t Table::memory_bytes() const {
 
 size_t Table::used_bytes() const {
   return entries_.memory_bytes() - entries_.unused_bytes() + hash_index_.memory_bytes() +
-         ordered_index_.memory_bytes() + (has_spilled() ? cold_->memory_bytes() : 0);
+         ordered_index_.memory_bytes() + (has_spilled() ? cold_->memory_bytes() : 0) +
+         (uses_ == nullptr ? 0 : sizeof(UseTracker));
 }
 
 std::unique_ptr<SnapshotSource> Table::freeze(std::string header) {
@@ -746,12 +884,19 @@ void UndoJournal::add_patch(std::string_view key, const RecordPatch& patch) {
   sizes_.back().patch_record_bytes = static_cast<uint32_t>(patch.record_bytes);
 }
 
+void UndoJournal::add_stub(std::string_view key, std::string_view stub) {
+  add(key, stub);
+  sizes_.back().patch_offset = kStub;
+}
+
 UndoJournal::UndoRecord UndoJournal::last() const {
   const EntrySizes sizes = sizes_.back();
   const std::string_view block = blocks_.back();
   const std::string_view key_and_record = block.substr(block.size() - sizes.bytes());
   UndoRecord undo{key_and_record.substr(0, sizes.key)};
-  if (sizes.patch_offset != kAbsent) {
+  if (sizes.patch_offset == kStub) {
+    undo.stub = key_and_record.substr(sizes.key);
+  } else if (sizes.patch_offset != kAbsent) {
     undo.patch =
         RecordPatch{sizes.patch_offset, key_and_record.substr(sizes.key), sizes.patch_record_bytes};
   } else if (sizes.record != kAbsent) {

@@ -19,7 +19,8 @@
 //      state (its record, or "absent"). Keys above the snapshot's largest key with the same first
 //      byte are exempt, so appending to a queue or filling a new set adds nothing to the side
 //      table.
-//   4. A cold record is never changed in place. Each change makes the record hot again.
+//   4. A cold record is never changed in place. Each change makes the record hot again, and the
+//      journal saves only its stub.
 //
 // Snapshot format (the "image"): the state machine's own header, if any; per entry (key length + 1)
 // varint, record length varint, key, record; at the end 0 varint, the count varint, the digest u64.
@@ -31,6 +32,7 @@
 #include <deque>
 #include <memory>
 #include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <string_view>
@@ -44,6 +46,7 @@
 #include "state/namespaces.h"
 #include "state/ordered_index.h"
 #include "state/slab.h"
+#include "state/use_tracker.h"
 
 namespace quorate::state {
 
@@ -70,7 +73,7 @@ class SpillPolicy {
   // True if records of this kind are worth spilling. The result must depend only on the arguments.
   [[nodiscard]] virtual bool is_spillable(std::string_view key, std::string_view record) const = 0;
   // Decides whether a spillable record moves to disk now.
-  [[nodiscard]] virtual Decision decide(std::string_view key) const = 0;
+  [[nodiscard]] virtual Decision decide(std::string_view key, std::string_view record) const = 0;
   // Returns how many bytes at the start of a spillable record stay in memory.
   [[nodiscard]] virtual size_t head_bytes(std::string_view key, std::string_view record) const = 0;
 };
@@ -81,13 +84,15 @@ class UndoJournal {
  public:
   struct UndoRecord {
     std::string_view key;
-    // At most one of these is set. If neither is, the key was absent.
+    // At most one of these is set. If none is, the key was absent.
     std::optional<std::string_view> record = {};
-    std::optional<RecordPatch> patch = {};  // restores the old record
+    std::optional<RecordPatch> patch = {};      // restores the old record
+    std::optional<std::string_view> stub = {};  // the old record was cold; see Table::put_stub()
   };
 
   void add(std::string_view key, std::optional<std::string_view> record);
   void add_patch(std::string_view key, const RecordPatch& patch);
+  void add_stub(std::string_view key, std::string_view stub);
   // The views are valid until the next change of the journal. REQUIRES: size() > 0.
   [[nodiscard]] UndoRecord last() const;
   void remove_last();
@@ -99,10 +104,11 @@ class UndoJournal {
  private:
   static constexpr size_t kBlockBytes = 64 * 1024;
   static constexpr uint32_t kAbsent = UINT32_MAX;
+  static constexpr uint32_t kStub = UINT32_MAX - 1;
   struct EntrySizes {
     uint32_t key;
     uint32_t record;
-    uint32_t patch_offset = kAbsent;
+    uint32_t patch_offset = kAbsent;  // or kStub
     uint32_t patch_record_bytes = 0;
     [[nodiscard]] size_t bytes() const { return size_t{key} + (record == kAbsent ? 0 : record); }
   };
@@ -201,11 +207,26 @@ class Table {
   // ---- cold records -----------------------------------------------------------------------------
   // Allows spill(). REQUIRES: the table is empty, and both arguments outlive it.
   void enable_spilling(SpillDisk& disk, const SpillPolicy& policy);
+  // Starts to track which records are in frequent use. That costs 64 KiB, and time in each lookup.
+  void track_use();
+  // Which of the spillable records may leave. Each scope includes the ones before it.
+  enum class SpillScope : uint8_t {
+    kIdle,      // those that the policy accepts, unless they are in frequent use
+    kAccepted,  // all that the policy accepts
+    kAll,
+  };
   // Moves about `bytes` of records to disk, or fewer if it cannot find them quickly. A clock hand
   // passes over the entries in the order of their allocation, so old records leave first. Returns
   // true if the hand has completed a round. Invalidates everything that compact() does.
   // REQUIRES: !has_journal().
-  bool spill(uint64_t bytes);
+  bool spill(uint64_t bytes, SpillScope scope = SpillScope::kAccepted);
+  // Brings back about `bytes` of the cold records that were read, as far as the budget has room.
+  // Invalidates everything that compact() does. REQUIRES: !has_journal().
+  [[nodiscard]] bool wants_reload() const { return !keys_to_reload_.empty(); }
+  void reload(uint64_t bytes);
+  // Makes a record cold again whose stub the journal has saved. REQUIRES: collect_cold_garbage()
+  // was not called since.
+  void put_stub(const LookupHint& hint, std::string_view stub);
   // Frees the disk space of the cold records that were replaced or erased, and invalidates all
   // views of cold records.
   [[nodiscard]] bool has_cold_garbage() const { return cold_ != nullptr && cold_->has_garbage(); }
@@ -221,6 +242,7 @@ class Table {
     uint64_t spillable_bytes = 0;  // the records in memory that SpillPolicy::is_spillable() accepts
     uint64_t written_bytes = 0;    // a running total of such records
     uint64_t kept_bytes = 0;       // those that the policy has kept during the last round
+    uint64_t frequent_bytes = 0;   // those that stayed in that round because of their frequent use
   };
   [[nodiscard]] const SpillStats& spill_stats() const { return spill_stats_; }
 
@@ -234,7 +256,7 @@ class Table {
         table.blocking_reads_end_ = table.cold_->blocking_reads() + kBlockingReadsMax;
       }
     }
-    ~BlockingReadLimit() { table_.blocking_reads_end_ = UINT64_MAX; }
+    ~BlockingReadLimit() { table_.end_read_limit(); }
     BlockingReadLimit(const BlockingReadLimit&) = delete;
     BlockingReadLimit& operator=(const BlockingReadLimit&) = delete;
 
@@ -245,13 +267,22 @@ class Table {
     return has_spilled() && cold_->blocking_reads() >= blocking_reads_end_;
   }
 
+  // Ends the limit early, for a reader that has its own way to continue.
+  void end_read_limit() const { blocking_reads_end_ = UINT64_MAX; }
+  // Brings the cold records of these keys into the page cache, with overlapping reads. Like a read,
+  // it stops after it has waited several times. Returns the number of keys that it has done.
+  [[nodiscard]] size_t load_into_page_cache(std::span<const std::string> keys) const;
+
   // Iterates in key order. Any change of the table invalidates the cursor.
   class Cursor {
    public:
     Cursor() = default;  // not valid
     [[nodiscard]] bool valid() const { return at_.valid(); }
     [[nodiscard]] std::string_view key() const { return table_->entries_.key(at_.ref()); }
-    [[nodiscard]] std::string_view record() const { return table_->record_at(at_.ref()); }
+    [[nodiscard]] std::string_view record() const {
+      table_->record_use(at_.ref());
+      return table_->record_at(at_.ref());
+    }
     [[nodiscard]] RecordHead head() const { return table_->head_at(at_.ref()); }
     [[nodiscard]] size_t record_bytes() const { return head().record_bytes(); }
     void next() {
@@ -399,10 +430,23 @@ class Table {
       return buffered_record_;
     }
     if (entries_.is_cold(ref)) [[unlikely]] {
-      return cold_->read(stub_at(ref));
+      return read_cold_record(ref);
     }
     return entries_.record(ref);
   }
+  [[nodiscard]] std::string_view read_cold_record(Ref ref) const;
+  void record_use(Ref ref) const {
+    if (uses_ != nullptr) [[unlikely]] {
+      record_use_if_large(ref);
+    }
+  }
+  void record_use_if_large(Ref ref) const;
+  [[nodiscard]] bool is_frequent(Ref ref) const {
+    return uses_ != nullptr && uses_->is_frequent(ref);
+  }
+  // Returns the stub of a key's record if it is cold. This does not count as a use.
+  [[nodiscard]] std::optional<ColdStub> find_stub(std::string_view key) const;
+  [[nodiscard]] LookupHint search(std::string_view key) const;
   [[nodiscard]] RecordHead head_at(Ref ref) const {
     if (ref == buffered_ref_) {
       return {buffered_record_};
@@ -427,7 +471,7 @@ class Table {
   }
   void count_spillable(std::string_view key, std::string_view record);
   // Returns the number of bytes that it has moved to disk.
-  size_t spill_entry(Ref ref);
+  size_t spill_entry(Ref ref, SpillScope scope);
   void preserve_for_snapshot(const LookupHint& hint);
   [[nodiscard]] LookupHint hint_of(std::string_view key, Ref found) const;
   void begin_change(const LookupHint& hint, size_t record_bytes);
@@ -466,8 +510,12 @@ class Table {
   SpillDisk* spill_disk_ = nullptr;
   const SpillPolicy* spill_policy_ = nullptr;
   SpillStats spill_stats_;
-  Ref spill_hand_ = 0;                // the next entry that spill() visits
-  uint64_t kept_bytes_in_round_ = 0;  // becomes SpillStats::kept_bytes
+  Ref spill_hand_ = 0;                    // the next entry that spill() visits
+  uint64_t kept_bytes_in_round_ = 0;      // becomes SpillStats::kept_bytes
+  uint64_t frequent_bytes_in_round_ = 0;  // becomes SpillStats::frequent_bytes
+  std::unique_ptr<UseTracker> uses_;      // null until track_use()
+  mutable std::set<std::string, std::less<>> keys_to_reload_;
+  mutable size_t keys_to_reload_bytes_ = 0;
   RestoreState restore_;
 };
 

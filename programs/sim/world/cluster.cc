@@ -40,6 +40,8 @@ void Cluster::choose_spill_threshold(state::TableSpillBudget& budget) {
   if (prng_.bernoulli(1, 2)) {
     budget.bytes_max = budget.target_bytes;
   }
+  // Without a margin, values that are read move back and forth as often as possible.
+  budget.reload_bytes_max = budget.target_bytes == 0 ? 0 : 2 * kThresholdBytesMax;
 }
 
 void Cluster::add_services(state::Registry& registry, bool is_newer_release,

@@ -2,12 +2,14 @@
 #include "kv/machine/key_query_executor.h"
 
 #include <algorithm>
+#include <functional>
 #include <optional>
 
 #include "base/format.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "kv/verbs/index_key.h"
+#include "redis/command.h"
 
 namespace quorate::kv {
 namespace {
@@ -23,6 +25,32 @@ Status check_read_limit(const Table& table) {
 KeyRecord record_at(const Table::Cursor& at, bool with_value) {
   return with_value ? key_record_of(at.record()) : key_head_of(at.head());
 }
+
+// Collects the table keys of the values that fit into one response.
+class ValueKeys {
+ public:
+  ValueKeys(const Table& table, KeyspaceId keyspace, uint64_t bytes_max)
+      : table_(table), keyspace_(keyspace), bytes_max_(bytes_max) {}
+
+  void add(std::string_view name) {
+    if (bytes_ >= bytes_max_ || name.size() > limits::kKeyBytesMax) {
+      return;
+    }
+    const TableKey key(keyspace_, RecordKind::kKey, name);
+    if (const Table::LookupHint hint = table_.locate(key.view()); hint.found()) {
+      bytes_ += table_.record_bytes(hint);
+      keys_.emplace_back(key.view());
+    }
+  }
+  [[nodiscard]] std::vector<std::string> take_keys() { return std::move(keys_); }
+
+ private:
+  const Table& table_;
+  const KeyspaceId keyspace_;
+  const uint64_t bytes_max_;
+  uint64_t bytes_ = 0;
+  std::vector<std::string> keys_;
+};
 
 }  // namespace
 
@@ -259,6 +287,56 @@ Answer KeyQueryExecutor::answer(const Find& query, Stamp now) const {
   }
   result.resume = {};
   return result;
+}
+
+// ---- cold values --------------------------------------------------------------------------------
+
+// A wrong prediction only costs time, so any argument of a Redis command counts as a key. The
+// limit allows for the records' headers, which are not in a response.
+std::vector<std::string> KeyQueryExecutor::table_keys_read_by(const Query& query, Stamp now) const {
+  constexpr uint64_t kBytesMax = 2 * limits::kRequestBytesMax;
+  const Table& table = keys_.table();
+  if (const auto* const get = std::get_if<GetMany>(&query)) {
+    ValueKeys keys(table, get->keyspace, kBytesMax);
+    std::ranges::for_each(get->keys, std::bind_front(&ValueKeys::add, &keys));
+    return keys.take_keys();
+  }
+  if (const auto* const batch = std::get_if<RedisBatch>(&query);
+      batch != nullptr && batch->db < redis::kDatabaseCount) {
+    ValueKeys keys(table, keyspace_of(batch->keyspace, batch->db), kBytesMax);
+    Reader reader(batch->commands);
+    for (std::vector<std::string_view> words; redis::read_command(reader, words);) {
+      std::ranges::for_each(words, std::bind_front(&ValueKeys::add, &keys));
+    }
+    return keys.take_keys();
+  }
+  if (const auto* const scan = std::get_if<Scan>(&query)) {
+    Scan without_values = *scan;
+    without_values.with_values = false;
+    ValueKeys keys(table, scan->keyspace,
+                   2 * effective_limit(scan->bytes_max, limits::kScanBytesMax));
+    const Answer found = answer(without_values, now);
+    if (const auto* const page = std::get_if<ScanPage>(&found)) {
+      for (const Item& item : page->items) {
+        keys.add(item.key);
+      }
+    }
+    return keys.take_keys();
+  }
+  if (const auto* const find = std::get_if<Find>(&query)) {
+    Find without_values = *find;
+    without_values.with_values = false;
+    ValueKeys keys(table, find->keyspace,
+                   2 * effective_limit(find->bytes_max, limits::kScanBytesMax));
+    const Answer found = answer(without_values, now);
+    if (const auto* const result = std::get_if<FindResult>(&found)) {
+      for (const IndexHit& hit : result->hits) {
+        keys.add(hit.sort_key.substr(ordered_size(hit.sort_key)));
+      }
+    }
+    return keys.take_keys();
+  }
+  return {};
 }
 
 }  // namespace quorate::kv

@@ -8,6 +8,7 @@
 #include <deque>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "kv/machine/key_store.h"
 #include "kv/verbs/commands.h"
@@ -33,6 +34,8 @@ class KeyQueryExecutor {
   [[nodiscard]] Item get(KeyspaceId keyspace, std::string_view key, Stamp now) const;
   [[nodiscard]] Item get_keeping_earlier_values(const Get& query, Stamp now) const;
   [[nodiscard]] bool is_dropped(KeyspaceId keyspace) const;
+  // Predicts, without reading from the disk, the keys whose values a query will read.
+  [[nodiscard]] std::vector<std::string> table_keys_read_by(const Query& query, Stamp now) const;
 
  private:
   // Converts a record to an Item, decompressing the value if it is wanted.

@@ -560,9 +560,6 @@ void KeyStore::erase_flushed_key(KeyHandle& handle, std::string_view cursor) {
   keyspaces_.put_flush(handle.keyspace, flush);
   const bool exists = locate(handle);  // the write has invalidated the handle
   ASSERT(exists);
-  if (table_.has_journal()) {
-    load_if_cold(handle);  // the journal would load it too, but without yielding
-  }
   erase_record(handle);
   rows_.drop_collection_rows(collection_header);
 }

@@ -251,7 +251,7 @@ Answer RedisExecutor::run_query(const RedisBatch& query, Stamp now) {
   const RedisStore view(*this, query.keyspace, now);
   redis::BatchContext context{
       .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
-  if (!query.accepts_large_reply) {
+  if (!query.accepts_large_reply || reads_stay_local_) {
     return answer_of(execute_batch(query, context));
   }
   // This sender resends a slow read as a write, which can yield. That is cheaper than the repeated

@@ -68,6 +68,9 @@ class RedisExecutor final : private KeyStore::EventPublisher {
                                     redis::LookupCounters& lookups);
   [[nodiscard]] Answer run(const RedisBatch& command, const ApplyContext& context);
   [[nodiscard]] Answer run_query(const RedisBatch& query, Stamp now);
+  // While this is set, a query that has waited for the disk too often leaves its next attempt to
+  // the caller's Table::BlockingReadLimit. Otherwise its sender would need a leader to continue.
+  void set_reads_stay_local(bool stay_local) { reads_stay_local_ = stay_local; }
   void begin_speculation();
   // Executes one encoded command, such as a script, on the leader before it is logged, to find out
   // which writes to replicate. `apply` must apply a decoded command of any type to the state
@@ -162,6 +165,7 @@ class RedisExecutor final : private KeyStore::EventPublisher {
   std::unique_ptr<redis::ScanCursors> script_cursors_;  // created together with interpreter_
 
   Yielder* yielder_ = nullptr;  // lets the current command pause; may be null
+  bool reads_stay_local_ = false;
   // True if a blocking pop in the current batch has removed an element. The reply could get lost,
   // so the element is put back unless the client's node acknowledges the pop.
   bool has_unacked_pop_ = false;

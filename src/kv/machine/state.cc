@@ -174,6 +174,28 @@ Answer State::query(const Query& query, Stamp now) const {
   return std::visit(answer, query);
 }
 
+bool State::try_cold_query(std::string_view bytes, Stamp now, state::ColdReadProgress& progress,
+                           UniqueFunction<void()> attempt) const {
+  progress.loaded_keys +=
+      table_.load_into_page_cache(std::span(progress.table_keys).subspan(progress.loaded_keys));
+  if (progress.loaded_keys < progress.table_keys.size()) {
+    return false;
+  }
+  const Table::BlockingReadLimit read_limit(table_);
+  redis_->set_reads_stay_local(progress.accepts_stale);
+  attempt();
+  redis_->set_reads_stay_local(false);
+  if (!table_.is_read_limit_reached()) {
+    return true;
+  }
+  table_.end_read_limit();
+  const Result<Query> query = decode_query(bytes);
+  progress.table_keys =
+      query.ok() ? queries_.table_keys_read_by(*query, now) : std::vector<std::string>();
+  progress.loaded_keys = 0;
+  return false;
+}
+
 uint64_t State::ready_count(std::string_view subject) const {
   Reader reader(subject);
   const auto marker = static_cast<Marker>(reader.u8());
@@ -329,6 +351,8 @@ void State::restore_begin() {
 Status State::restore_piece(std::string_view piece) {
   RETURN_IF_ERROR(table_.restore_piece(piece, this));
   spill_if_needed();
+  report_to_spill_budget();
+  spiller_.make_room_for_restore();
   return Status::success();
 }
 
@@ -395,6 +419,10 @@ void State::compact() {
     spiller_.step();
     report_to_spill_budget();
   }
+  if (table_.wants_reload()) {
+    spiller_.reload();
+    report_to_spill_budget();
+  }
   if (keys_.wants_compaction()) {
     keys_.compact();
   }
@@ -402,7 +430,8 @@ void State::compact() {
 
 void State::report_to_spill_budget() const {
   const MemoryStats memory = memory_stats();
-  spiller_.report(memory.used_bytes - memory.evictable_bytes);
+  spiller_.report(memory.used_bytes - memory.evictable_bytes,
+                  std::min(memory.evictable_bytes, record_memory_bytes()));
 }
 
 }  // namespace quorate::kv

@@ -32,6 +32,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/function.h"
 #include "base/status.h"
 #include "kv/machine/backed_keys.h"
 #include "kv/machine/key_command_executor.h"
@@ -193,16 +194,18 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // this replica.
   [[nodiscard]] SetEvictionTarget eviction_target_to_free(uint64_t bytes) const;
   [[nodiscard]] bool wants_compaction() const {
-    return keys_.wants_compaction() || table_.has_cold_garbage() || spiller_.wants_step();
+    return keys_.wants_compaction() || table_.has_cold_garbage() || table_.wants_reload() ||
+           spiller_.wants_step();
   }
   void compact();
 
   [[nodiscard]] uint64_t spilled_bytes() const { return table_.spilled_bytes(); }
   // Brings this replica's part of the node's TableSpillBudget up to date.
   void report_to_spill_budget() const;
-  [[nodiscard]] Table::BlockingReadLimit limit_blocking_reads() const {
-    return Table::BlockingReadLimit(table_);
-  }
+  // Implements AnyMachine::try_query() for a table that has spilled. `attempt` runs the query.
+  [[nodiscard]] bool try_cold_query(std::string_view bytes, Stamp now,
+                                    state::ColdReadProgress& progress,
+                                    UniqueFunction<void()> attempt) const;
 
  private:
   [[nodiscard]] bool try_begin_command(const ApplyContext& context);

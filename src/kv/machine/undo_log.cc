@@ -60,6 +60,15 @@ size_t UndoLog::restore(const UndoJournal::UndoRecord& undo_record) {
     update_derived_state(table_.record(hint), 1);
     return bytes - undo_record.patch->record_bytes + 2 * undo_record.patch->bytes.size();
   }
+  if (undo_record.stub.has_value()) {
+    table_.put_stub(hint, *undo_record.stub);
+    if (is_element_row(undo_record.key)) {
+      return bytes;  // nothing is derived from it, so it need not be read
+    }
+    const std::string_view record = table_.record(table_.locate(undo_record.key));
+    update_derived_state(record, 1);
+    return bytes + kUndoStepsPerYield * kUndoBytesPerStep;  // the read may have waited for the disk
+  }
   if (!undo_record.record.has_value()) {
     table_.erase(hint);
     return bytes;

@@ -16,6 +16,12 @@ constexpr uint64_t kSpillStepBytes = 2 * 1024 * 1024;
 constexpr uint64_t kSpillWritingBytesMax = 4 * 1024 * 1024;
 // A report costs as much as a small write, so it waits for the size of this many small records.
 constexpr uint64_t kRecordsPerReport = 128;
+// Values that cannot spill also cause a report, so that they displace those that can.
+constexpr uint64_t kTableBytesPerReport = 256 * 1024;
+// A smaller table does not track the use of its values, which would cost more memory than it saves.
+constexpr uint64_t kTrackedSpillableBytesMin = 1024 * 1024;
+// If a round has found only values in frequent use, the next one waits for this many epochs.
+constexpr uint16_t kIdleRoundEpochs = 8;
 constexpr size_t kScannedKeysPerStep = 16 * 1024;
 
 RecordKind kind_of(std::string_view table_key) {
@@ -32,13 +38,19 @@ ValueSpiller::ValueSpiller(Table& table, const EvictionState& eviction,
       budget_(disk == nullptr ? nullptr : &disk->table_budget()) {
   if (disk != nullptr) {
     table.enable_spilling(*disk, *this);
+    budget_->tables.push_back(this);
   }
 }
 
-ValueSpiller::~ValueSpiller() { set_usage({}); }
+ValueSpiller::~ValueSpiller() {
+  set_usage({});
+  if (budget_ != nullptr) {
+    std::erase(budget_->tables, static_cast<state::SpillableTable*>(this));
+  }
+}
 
-void ValueSpiller::report(uint64_t memory_bytes) const {
-  set_usage({memory_bytes, std::min(memory_bytes, spillable_bytes())});
+void ValueSpiller::report(uint64_t memory_bytes, uint64_t evictable_bytes) const {
+  set_usage({memory_bytes, evictable_bytes, std::min(memory_bytes, spillable_bytes())});
 }
 
 void ValueSpiller::set_usage(const Usage& usage) const {
@@ -47,6 +59,7 @@ void ValueSpiller::set_usage(const Usage& usage) const {
   }
   const Usage before = std::exchange(usage_, usage);
   budget_->memory_bytes += usage.memory_bytes - before.memory_bytes;
+  budget_->evictable_bytes += usage.evictable_bytes - before.evictable_bytes;
   budget_->spillable_bytes += usage.spillable_bytes - before.spillable_bytes;
   budget_->spillable_tables += std::min<uint64_t>(usage.spillable_bytes, 1);
   budget_->spillable_tables -= std::min<uint64_t>(before.spillable_bytes, 1);
@@ -57,11 +70,46 @@ void ValueSpiller::keep_up() {
   const uint64_t written = table_.spill_stats().written_bytes;
   const uint64_t growth = written - std::exchange(written_at_keep_up_, written);
   report_at_written_bytes_ = written + kRecordsPerReport * budget_->record_bytes_min;
+  report_at_table_bytes_ = table_.bytes() + kTableBytesPerReport;
+  track_use_if_near_target();
   const uint64_t excess = excess_over(budget_->bytes_max);
   if (excess == 0 || (usage_.spillable_bytes == 0 && !should_recount_kept_bytes())) {
     return;
   }
-  spill(std::min(excess, 2 * growth + kSpillStepBytes));
+  spill(std::min(excess, 2 * growth + kSpillStepBytes), Table::SpillScope::kAccepted);
+}
+
+void ValueSpiller::make_room_for_restore() {
+  if (budget_ == nullptr) {
+    return;
+  }
+  const uint64_t bytes = budget_->memory_bytes + budget_->evictable_bytes;
+  const uint64_t excess = bytes - std::min(bytes, budget_->loading_bytes_max);
+  if (excess > budget_->blocks.writing_bytes) {
+    force_spill(excess - budget_->blocks.writing_bytes);
+  }
+}
+
+// The clock hand may be anywhere, so it needs up to two rounds to pass every record.
+uint64_t ValueSpiller::force_spill(uint64_t bytes) {
+  const uint64_t before = table_.spill_stats().spillable_bytes;
+  const auto spilled = [&] { return before - table_.spill_stats().spillable_bytes; };
+  for (int rounds = 0; rounds < 2 && spilled() < bytes && before - spilled() >= round_bytes_min() &&
+                       !budget_->blocks.has_failed_write;) {
+    if (table_.spill(bytes - spilled(), Table::SpillScope::kAll)) {
+      ++rounds;
+      is_in_round_ = false;
+    }
+  }
+  return spilled();
+}
+
+// Tracking begins before the first value spills, so that the first round already spares the others.
+void ValueSpiller::track_use_if_near_target() {
+  if (budget_->memory_bytes > budget_->target_bytes / 2 &&
+      table_.spill_stats().spillable_bytes >= kTrackedSpillableBytesMin) {
+    table_.track_use();
+  }
 }
 
 // A small, busy table would otherwise lose all its values, while a large, idle one keeps its own.
@@ -72,25 +120,40 @@ bool ValueSpiller::wants_step() const {
   const bool has_its_share =
       usage_.spillable_bytes > 0 &&
       usage_.spillable_bytes * budget_->spillable_tables >= budget_->spillable_bytes;
-  return has_its_share || should_recount_kept_bytes();
+  const bool may_find_values = has_idle_values() || excess_over(budget_->bytes_max) > 0;
+  return (has_its_share && may_find_values) || should_recount_kept_bytes();
+}
+
+bool ValueSpiller::has_idle_values() const {
+  return usage_.spillable_bytes >= table_.spill_stats().frequent_bytes + round_bytes_min() ||
+         table_.spill_stats().frequent_bytes == 0 ||
+         static_cast<uint16_t>(budget_->epoch - epoch_at_round_end_) >= kIdleRoundEpochs ||
+         is_in_round_;
 }
 
 void ValueSpiller::step() {
+  track_use_if_near_target();
   if (budget_->blocks.writing_bytes < kSpillWritingBytesMax) {
-    spill(std::min(excess_over(budget_->target_bytes), kSpillStepBytes));
+    const bool is_full = excess_over(budget_->bytes_max) > 0;
+    spill(std::min(excess_over(budget_->target_bytes), kSpillStepBytes),
+          is_full ? Table::SpillScope::kAccepted : Table::SpillScope::kIdle);
   }
 }
+
+void ValueSpiller::reload() { table_.reload(kSpillStepBytes); }
 
 void ValueSpiller::clear() {
   is_in_round_ = false;
   databases_to_scan_.clear();
   evicting_collections_.clear();
-  report(0);
+  report_at_table_bytes_ = UINT64_MAX;
+  report_at_written_bytes_ = table_.spill_stats().written_bytes + 1;
+  report(0, 0);
 }
 
 // While the disk fails, spilling would only move the values to other memory. One record is enough
 // to try the disk again.
-void ValueSpiller::spill(uint64_t bytes) {
+void ValueSpiller::spill(uint64_t bytes, Table::SpillScope scope) {
   if (const state::SpillBudget& blocks = budget_->blocks; blocks.has_failed_write) {
     if (blocks.bytes < blocks.retry_bytes) {
       return;
@@ -101,8 +164,9 @@ void ValueSpiller::spill(uint64_t bytes) {
     begin_round();
   }
   find_evicting_collections();
-  if (databases_to_scan_.empty() && table_.spill(bytes)) {
+  if (databases_to_scan_.empty() && table_.spill(bytes, scope)) {
     is_in_round_ = false;
+    epoch_at_round_end_ = budget_->epoch;
     evicting_collections_.clear();
   }
 }
@@ -113,6 +177,8 @@ void ValueSpiller::begin_round() {
   policy_changes_at_round_ = eviction_.policy_changes();
   scanned_revision_ = sequencer_.revision();
   scan_cursor_.clear();
+  databases_to_scan_.clear();
+  evicting_collections_.clear();
   for (const auto& [parent, policy] : eviction_.policies()) {
     for (redis::DbIndex db = 0; db < redis::kDatabaseCount; ++db) {
       databases_to_scan_.push_back(keyspace_of(parent, db));
@@ -130,8 +196,9 @@ void ValueSpiller::find_evicting_collections() {
         scan_cursor_ = at.key().substr(begin.prefix().size());
         return;
       }
-      if (const uint64_t id = key_head_of(at.head()).collection_id; id != 0) {
-        evicting_collections_.insert(id);
+      const KeyRecord record = key_head_of(at.head());
+      if (record.collection_id != 0 && is_evictable(databases_to_scan_.back(), record)) {
+        evicting_collections_.insert(record.collection_id);
       }
     }
   }
@@ -146,12 +213,18 @@ bool ValueSpiller::is_spillable(std::string_view key, std::string_view record) c
   return type == redis::Type::kString || type == redis::Type::kHash;
 }
 
-ValueSpiller::Decision ValueSpiller::decide(std::string_view key) const {
+// The policies volatile-* evict only keys that have a TTL.
+bool ValueSpiller::is_evictable(KeyspaceId database, const KeyRecord& record) const {
+  return eviction_.may_evict(parent_keyspace(database),
+                             record.item.expires == Stamp::never() ? 0 : 1);
+}
+
+ValueSpiller::Decision ValueSpiller::decide(std::string_view key, std::string_view record) const {
   if (eviction_.policies().empty()) {
     return Decision::kSpill;
   }
   if (kind_of(key) == RecordKind::kKey) {
-    const bool evicts = eviction_.policies().contains(parent_keyspace(parts_of(key).keyspace));
+    const bool evicts = is_evictable(parts_of(key).keyspace, key_record_of(record));
     return evicts ? Decision::kKeep : Decision::kSpill;
   }
   const uint64_t id = redis::read_big_endian(key.substr(2), static_cast<uint8_t>(key[1]));

@@ -6,8 +6,9 @@
 // replay, each table also spills before it applies a command, somewhat more than it has grown.
 //
 // Strings, small hashes and the rows of collections can spill. The record of any other key stays,
-// so that LLEN and the ends of a list need no disk. So do the values of a keyspace with an eviction
-// policy, because a cache must evict instead.
+// so that LLEN and the ends of a list need no disk. So do the values that an eviction policy
+// covers, because a cache must evict instead. Values in frequent use stay until the node is at its
+// limit, and cold values that are read return to memory if there is room.
 //
 // Nothing here is replicated. The replicas of a group may each have other values on disk.
 #pragma once
@@ -25,7 +26,7 @@
 
 namespace quorate::kv {
 
-class ValueSpiller final : private state::SpillPolicy {
+class ValueSpiller final : private state::SpillPolicy, private state::SpillableTable {
  public:
   // If `disk` is null, nothing ever spills. REQUIRES: the table is empty.
   ValueSpiller(Table& table, const EvictionState& eviction, const ChangeSequencer& sequencer,
@@ -34,32 +35,43 @@ class ValueSpiller final : private state::SpillPolicy {
   ValueSpiller& operator=(const ValueSpiller&) = delete;
   ~ValueSpiller() override;
 
-  // True if enough values were written for a new report() and a call of keep_up().
+  // True if the table has grown enough for a new report() and a call of keep_up().
   [[nodiscard]] bool is_report_due() const {
-    return table_.spill_stats().written_bytes >= report_at_written_bytes_;
+    return table_.spill_stats().written_bytes >= report_at_written_bytes_ ||
+           table_.bytes() >= report_at_table_bytes_;
   }
-  // Adds this replica to the sums of the budget. `memory_bytes` is its memory that eviction cannot
-  // free.
-  void report(uint64_t memory_bytes) const;
+  // Adds this replica to the sums of the budget. The arguments are its memory that eviction cannot
+  // free, and its memory that eviction can free.
+  void report(uint64_t memory_bytes, uint64_t evictable_bytes) const;
   // Spills if the node is above TableSpillBudget::bytes_max. Invalidates all views into the table.
   void keep_up();
+  // Spills if the node is above TableSpillBudget::loading_bytes_max. REQUIRES: a restore is in
+  // progress, and report() is up to date.
+  void make_room_for_restore();
   // True if step() should be called, which spills for a few milliseconds.
   [[nodiscard]] bool wants_step() const;
   void step();
+  // Brings back cold values that were read, for a few milliseconds.
+  void reload();
   // Must be called when the table was cleared.
   void clear();
 
  private:
   struct Usage {
     uint64_t memory_bytes = 0;
+    uint64_t evictable_bytes = 0;
     uint64_t spillable_bytes = 0;
   };
 
   [[nodiscard]] bool is_spillable(std::string_view key, std::string_view record) const override;
-  [[nodiscard]] Decision decide(std::string_view key) const override;
+  [[nodiscard]] Decision decide(std::string_view key, std::string_view record) const override;
   [[nodiscard]] size_t head_bytes(std::string_view key, std::string_view record) const override;
+  uint64_t force_spill(uint64_t bytes) override;
 
-  void spill(uint64_t bytes);
+  void spill(uint64_t bytes, Table::SpillScope scope);
+  void track_use_if_near_target();
+  [[nodiscard]] bool is_evictable(KeyspaceId database, const KeyRecord& record) const;
+  [[nodiscard]] bool has_idle_values() const;
   void begin_round();
   void find_evicting_collections();
   void set_usage(const Usage& usage) const;
@@ -76,11 +88,13 @@ class ValueSpiller final : private state::SpillPolicy {
   // The values of SpillStats::written_bytes at the last keep_up(), and for the next one.
   uint64_t written_at_keep_up_ = 0;
   uint64_t report_at_written_bytes_ = 1;
+  uint64_t report_at_table_bytes_ = UINT64_MAX;  // the same for Table::bytes()
 
   // The current round of the table's clock hand, or else the last one.
   bool is_in_round_ = false;
   uint64_t written_at_round_ = 0;
   uint64_t policy_changes_at_round_ = 0;
+  uint16_t epoch_at_round_end_ = 0;
   // A row does not know its keyspace. So each round begins with a scan of the keyspaces that evict,
   // for the ids of their collections. Newer collections than the scan wait for the next round.
   std::vector<KeyspaceId> databases_to_scan_;

@@ -55,11 +55,11 @@ class ValueSpillerTest : public ::testing::Test {
     }
   }
   // Returns the number of attempts that the query has needed.
-  int attempts_of(const Query& query) {
+  int attempts_of(const Query& query, state::ColdReadProgress progress = {}) {
     std::string body;
     encode(query, body);
     int attempts = 1;
-    for (std::string answer; !machine.try_query(body, now, answer); answer.clear()) {
+    for (std::string answer; !machine.try_query(body, now, answer, progress); answer.clear()) {
       ++attempts;
     }
     return attempts;
@@ -133,6 +133,7 @@ TEST_F(ValueSpillerTest, a_keyspace_that_evicts_keeps_its_values_while_its_neigh
   run({"_set", redis::kEvictionPolicySetting, "volatile-lru"}, kCacheKeyspace);
   add_strings(100, kCacheKeyspace);
   add_elements(100, kCacheKeyspace);
+  run({"expire", "list", "100"}, kCacheKeyspace);
   add_elements(100);
   spill_down_to(0);
   EXPECT_NEAR(spilled_values(), 99, 2);
@@ -140,6 +141,82 @@ TEST_F(ValueSpillerTest, a_keyspace_that_evicts_keeps_its_values_while_its_neigh
   run({"_set", redis::kEvictionPolicySetting, "noeviction"}, kCacheKeyspace);
   spill_down_to(0);
   EXPECT_NEAR(spilled_values(), 299, 3);
+}
+
+TEST_F(ValueSpillerTest, a_volatile_policy_does_not_keep_values_without_a_ttl) {
+  run({"_set", redis::kEvictionPolicySetting, "volatile-lru"});
+  add_elements(100);
+  spill_down_to(0);
+  EXPECT_NEAR(spilled_values(), 99, 2);
+}
+
+TEST_F(ValueSpillerTest, a_restore_spills_even_evictable_values_above_its_limit) {
+  run({"_set", redis::kEvictionPolicySetting, "allkeys-lru"});
+  add_strings(1'000);
+  add_elements(1'000);
+  std::string image;
+  for (const auto source = machine.freeze(); source->next(100'000, image);) {
+  }
+  budget.loading_bytes_max = 1'000'000;
+  machine.restore_begin();
+  for (size_t at = 0; at < image.size(); at += 20'000) {
+    ASSERT_TRUE(machine.restore_piece(std::string_view(image).substr(at, 20'000)).ok());
+    disk.work();
+    ASSERT_LE(machine.machine().table().used_bytes(), 1'100'000u);
+  }
+  ASSERT_TRUE(machine.restore_end().ok());
+}
+
+TEST_F(ValueSpillerTest, values_that_cannot_spill_displace_the_others_in_a_replay) {
+  budget.bytes_max = 2'000'000;
+  add_elements(1'500);
+  for (int number = 0; number < 700; ++number) {
+    run({"sadd", "set", value + std::to_string(number)});
+    ASSERT_LE(machine.machine().memory_stats().used_bytes, 2'400'000u);
+  }
+}
+
+TEST_F(ValueSpillerTest, a_loaded_table_makes_room_for_the_state_that_is_loaded_after_it) {
+  add_elements(500);
+  budget.loading_bytes_max = 2'000'000;
+  EXPECT_FALSE(budget.make_room_for_loading(2'000'000));
+  EXPECT_TRUE(budget.make_room_for_loading(2'600'000));
+  disk.work();
+  EXPECT_NEAR(spilled_values(), 300, 3);
+}
+
+TEST_F(ValueSpillerTest, background_spilling_rests_while_all_values_are_in_frequent_use) {
+  budget.target_bytes = 1'500'000;
+  add_strings(1'000);
+  const auto read_all = [&] {
+    ++budget.epoch;
+    EXPECT_EQ(attempts_of(GetMany{.keys = {names.begin(), names.end()}}), 1);
+  };
+  read_all();
+  read_all();
+  spill_down_to(0);
+  EXPECT_LT(spilled_values(), 200u) << "the tracker may miss a few";
+  budget.bytes_max = 0;
+  spill_down_to(0);
+  EXPECT_GT(spilled_values(), 950u);
+}
+
+TEST_F(ValueSpillerTest, a_query_of_many_cold_values_reads_each_of_them_about_once) {
+  add_strings(3'001);
+  spill_down_to(0);
+  const auto reads_of = [&](const Query& query) {
+    const uint64_t before = budget.blocks.reads;
+    EXPECT_GT(attempts_of(query, {.accepts_stale = true}), 10);
+    return budget.blocks.reads - before;
+  };
+  std::ranges::sort(names);
+  EXPECT_LE(reads_of(Scan{.with_values = true, .limit = 400}), 420u);
+  EXPECT_LE(reads_of(GetMany{.keys = {names.begin() + 1'000, names.begin() + 2'000}}), 1'020u);
+  std::vector<std::string_view> mget = {"mget"};
+  mget.insert(mget.end(), names.begin() + 2'000, names.begin() + 2'300);
+  std::string commands;
+  redis::append_command(mget, commands);
+  EXPECT_LE(reads_of(RedisBatch{.commands = commands, .accepts_large_reply = true}), 320u);
 }
 
 TEST_F(ValueSpillerTest, a_failing_disk_stops_the_spilling_until_a_retry_succeeds) {

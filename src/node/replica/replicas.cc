@@ -756,6 +756,7 @@ class ReplicaLoader {
                                   const wal::SnapshotInfo* snapshot);
   void discard_group(const wal::RecoveredGroup& log);
   [[nodiscard]] Status restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp);
+  void make_room(const state::GroupMachine& loading);
 
   env::Disk& disk_;
   const Options& options_;
@@ -765,6 +766,7 @@ class ReplicaLoader {
   TurnScheduler& scheduler_;
   uint64_t snapshot_bytes_ = 0;  // the total size of all groups' snapshots, for progress reports
   uint64_t restored_bytes_ = 0;
+  uint64_t loaded_memory_bytes_ = 0;  // of the groups that are complete
 };
 
 Status ReplicaLoader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
@@ -917,6 +919,7 @@ Status ReplicaLoader::restore_machine(GroupId id, state::GroupMachine& machine, 
     const Result<std::string> piece = (*reader)->read(offset, kPieceBytes);
     RETURN_IF_ERROR(piece);
     if (piece->empty()) {
+      loaded_memory_bytes_ += machine.memory_bytes();
       return with_version_advice(machine.restore_end(), id, disk_, options_.program_version);
     }
     std::string_view rest = *piece;
@@ -931,6 +934,18 @@ Status ReplicaLoader::restore_machine(GroupId id, state::GroupMachine& machine, 
         with_version_advice(machine.restore_piece(rest), id, disk_, options_.program_version));
     offset += piece->size();
     restored_bytes_ += piece->size();
+    make_room(machine);
+  }
+}
+
+// The event loop does not run yet, so the groups that are complete cannot spill in the background.
+void ReplicaLoader::make_room(const state::GroupMachine& loading) {
+  if (!options_.make_room(loaded_memory_bytes_ + loading.memory_bytes())) {
+    return;
+  }
+  loaded_memory_bytes_ = 0;
+  for (const GroupId id : replicas_.ids()) {
+    loaded_memory_bytes_ += replicas_.find(id)->machine().memory_bytes();
   }
 }
 

@@ -185,6 +185,9 @@ struct Options {
   // names the current phase, of which `done` out of `total` units are complete.
   using Progress = std::function<void(std::string_view step, uint64_t done, uint64_t total)>;
   Progress on_progress = [](std::string_view, uint64_t, uint64_t) {};
+  // Called after each piece of a snapshot that the node loads at its start, with the memory of all
+  // its state machines. It may move their data to disk, and must then return true.
+  std::function<bool(uint64_t state_bytes)> make_room = [](uint64_t) { return false; };
 };
 
 }  // namespace quorate::node

@@ -15,6 +15,7 @@
 
 #include "base/ids.h"
 #include "base/time.h"
+#include "state/machine.h"
 #include "state/proposer.h"
 
 namespace quorate::node {
@@ -32,6 +33,7 @@ struct WaitingRead {
   bool accepts_stale = false;
   // The group's time at the first attempt, if the read has waited for the log to reach an expiry.
   std::optional<Stamp> first_time = {};
+  state::ColdReadProgress cold_reads = {};
 };
 
 // A bound on a replica's staleness. `index` is a read index that was requested at the time

@@ -229,9 +229,10 @@ void ReadPath::serve(WaitingRead& read) {
     gate_.write_fill_header(read, time, answer);
   }
   (void)state_.machine().take_observed_expiry(read.service);
-  bool must_retry = false;
-  const Status status = state_.machine().query(read.service, read.body, time, answer, &must_retry);
-  if (must_retry) {  // it has waited for the disk, and continues in the next turn
+  read.cold_reads.accepts_stale = read.accepts_stale;
+  const Status status =
+      state_.machine().query(read.service, read.body, time, answer, &read.cold_reads);
+  if (read.cold_reads.has_given_up) {  // it has waited for the disk, and continues in the next turn
     reads_.serve_later(std::move(read), state_.applied());
     return scheduler_.mark_dirty();
   }

@@ -44,6 +44,7 @@ struct ProcessStats {
   uint64_t fence_bytes = 0;    // part of state_bytes
   uint64_t spilled_bytes = 0;  // the values of keys that are on disk
   uint64_t spilled_bytes_max = 0;
+  uint64_t spill_file_bytes = 0;  // their disk space, including dead space
   uint64_t cold_reads = 0;
 };
 

@@ -134,6 +134,7 @@ void add_memory(const InfoSources& sources, InfoWriter& writer) {
     writer.line("fences", stats.fences);
     add_size("spilled_bytes", stats.spilled_bytes);
     add_size("spilled_bytes_max", stats.spilled_bytes_max);
+    add_size("spill_file_bytes", stats.spill_file_bytes);
     writer.line("cold_reads", stats.cold_reads);
     writer.line("lazyfree_pending_objects", stats.lazyfree_pending_keys);
     add_size("total_system_memory", stats.system_memory_bytes);

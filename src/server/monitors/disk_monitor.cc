@@ -94,14 +94,19 @@ uint64_t DiskMonitor::log_reserve_bytes(uint64_t disk_bytes) const {
                   disk_bytes / kLogReserveDivisor);
 }
 
-// A byte of state needs five bytes of disk: one in a spill file, one in a snapshot, up to two in
-// the log, and one in the reserve. The files of this process count as room, so the result does not
-// change while they come and go. Files of other processes lower it as they grow, and it is still
-// reached before the reserve.
+// A byte of state needs seven bytes of disk: three in a spill file, where overwrites leave dead
+// space, one in a snapshot, up to two in the log, and one in the reserve. The files of this process
+// count as room, so the result does not change while they come and go. Files of other processes
+// lower it as they grow, and so does more dead space. It is still reached before the reserve.
 uint64_t DiskMonitor::room_for_state(const std::vector<GroupId>& groups,
                                      const os::DiskSpace& space) const {
-  constexpr uint64_t kDiskBytesPerStateByte = 5;
-  uint64_t room = space.free_bytes / deps_.config.processes;
+  constexpr uint64_t kDiskBytesPerStateByte = 7;
+  constexpr uint64_t kDeadBytesPerSpilledByte = 2;
+  const state::SpillBudget& spilled = deps_.spilled_values;
+  const uint64_t dead_bytes =
+      spilled.allocated_bytes - std::min(spilled.allocated_bytes, spilled.file_bytes);
+  uint64_t room = space.free_bytes / deps_.config.processes +
+                  std::min(dead_bytes, kDeadBytesPerSpilledByte * spilled.file_bytes);
   for (const wal::SnapshotInfo& info : deps_.node.storage().snapshots().list()) {
     room += info.bytes;
   }

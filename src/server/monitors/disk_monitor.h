@@ -18,6 +18,7 @@
 #include "os/process.h"
 #include "server/config/config.h"
 #include "server/logger.h"
+#include "state/spill_disk.h"
 
 namespace quorate::server {
 
@@ -27,6 +28,7 @@ class DiskMonitor {
   struct Dependencies {
     const Config& config;
     node::Node& node;
+    const state::SpillBudget& spilled_values;
     Metrics& metrics;
     const Logger& log;
   };

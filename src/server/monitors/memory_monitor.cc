@@ -6,6 +6,8 @@
 #include <string>
 #include <utility>
 
+#include "base/codec.h"
+#include "base/crc.h"
 #include "base/format.h"
 #include "base/text.h"
 #include "meta/state.h"
@@ -44,6 +46,29 @@ constexpr Duration kEvictionLogInterval = Duration::seconds(60);
 // The name under which the meta group stores the memory limit, as a decimal number.
 constexpr char kLimitObjectName[] = "maxmemory";
 
+// A copy of the limit from CONFIG SET maxmemory, for the next start. A node loads its snapshots
+// before it replays the meta group's log, which has the limit.
+constexpr char kLimitFileName[] = "maxmemory";
+constexpr char kSpillLimitReached[] =
+    "the values on its disk have reached the limit storage.spill_max";
+
+struct SavedLimit {
+  uint64_t bytes = 0;  // zero if there is none
+  Index index = {};    // the meta group had this limit at this index
+};
+
+// The file is only a hint, so a missing or damaged one is ignored.
+SavedLimit read_saved_limit(env::Disk& disk) {
+  const Result<std::unique_ptr<env::File>> file = disk.open(kLimitFileName, env::OpenMode::kRead);
+  std::string bytes(2 * sizeof(uint64_t) + sizeof(uint32_t), '\0');
+  if (!file.ok() || !(*file)->read(0, bytes).ok()) {
+    return {};
+  }
+  Reader reader(bytes);
+  const SavedLimit limit{reader.u64(), Index(reader.u64())};
+  return reader.u32() == crc32c(bytes.substr(0, 2 * sizeof(uint64_t))) ? limit : SavedLimit();
+}
+
 // Returns the command that stores the memory limit in the meta group. `found` is the result of
 // looking up the stored limit.
 Result<meta::Command> limit_command(const meta::Answer& found, uint64_t bytes) {
@@ -62,6 +87,18 @@ Result<meta::Command> limit_command(const meta::Answer& found, uint64_t bytes) {
 }
 
 }  // namespace
+
+uint64_t MemoryMonitor::limit_at_start(const Limits& limits, env::Disk& disk) {
+  const uint64_t saved = read_saved_limit(disk).bytes;
+  return std::min(saved > 0 ? saved : limits.configured, limits.upper_bound);
+}
+
+MemoryMonitor::MemoryMonitor(const Dependencies& deps, const Limits& limits)
+    : deps_(deps), meta_(deps.node), limits_(limits) {
+  const SavedLimit saved = read_saved_limit(deps.disk);
+  cluster_limit_ = saved_cluster_limit_ = saved.bytes;
+  cluster_limit_index_ = saved.index;
+}
 
 void MemoryMonitor::poll(Instant now) {
   if (now < next_check_at_) {
@@ -134,6 +171,9 @@ void MemoryMonitor::update_limit() {
       cluster_limit_ = 0;
     }
   }
+  if (cluster_limit_ != saved_cluster_limit_) {
+    save_cluster_limit(std::max(view.origin.index, cluster_limit_index_));
+  }
   const uint64_t requested_limit = cluster_limit_ > 0 ? cluster_limit_ : limits_.configured;
   const uint64_t limit = std::min(requested_limit, limits_.upper_bound);
   const uint64_t old_limit = std::exchange(bytes_max_, limit);
@@ -152,6 +192,20 @@ void MemoryMonitor::update_limit() {
                                  {"message",
                                   "the limit was lowered to three quarters of the memory of the "
                                   "machine or control group"}});
+  }
+}
+
+// The file is not synced, and errors are ignored: without it, the next start only needs more
+// memory.
+void MemoryMonitor::save_cluster_limit(Index index) {
+  saved_cluster_limit_ = cluster_limit_;
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u64(cluster_limit_);
+  writer.u64(index.value());
+  writer.u32(crc32c(bytes));
+  if (const auto file = deps_.disk.open(kLimitFileName, env::OpenMode::kCreate); file.ok()) {
+    (void)(*file)->write_blocking(0, bytes);
   }
 }
 
@@ -340,12 +394,22 @@ void MemoryMonitor::log_refusals(NodeId full_node) const {
   } else if (refuses_producers_) {
     message = node + " is near its limit, so pushes onto lists are refused";
   }
+  if ((refused_services_.any() || refuses_producers_) && full_node == deps_.node.id() &&
+      deps_.spill.is_at_limit()) {
+    message += str_format("; {}", kSpillLimitReached);
+  }
   deps_.log.warning("memory",
                     {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"message", message}});
 }
 
 // Deleting data does not free fences, so the error names them if they fill the memory.
 void MemoryMonitor::update_shortage_errors() const {
+  const auto with_spill_limit = [this](const Status& error) {
+    if (error.ok() || !deps_.spill.is_at_limit()) {
+      return error;
+    }
+    return error.with_message(str_format("{}; {}", error.message(), kSpillLimitReached));
+  };
   for (const verb::ServiceInfo& service : all_services()) {
     const auto number = static_cast<size_t>(service.id);
     Status error;
@@ -353,13 +417,13 @@ void MemoryMonitor::update_shortage_errors() const {
       error = usage_.fences[number].shortage_error(usage_.used_by_service[number],
                                                    service.fence_setting);
     }
-    deps_.node.set_shortage_error(service.id, std::move(error));
+    deps_.node.set_shortage_error(service.id, with_spill_limit(error));
   }
   Status producer_error;
   if (refuses_producers_) {
     producer_error = Status(Reason::kShortOfMemory).with_message(kProducersRefused);
   }
-  deps_.node.set_producer_error(std::move(producer_error));
+  deps_.node.set_producer_error(with_spill_limit(producer_error));
 }
 
 void MemoryMonitor::publish_metrics() const {

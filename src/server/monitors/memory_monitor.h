@@ -27,6 +27,7 @@
 #include "base/function.h"
 #include "base/lifetime.h"
 #include "base/metrics.h"
+#include "env/disk.h"
 #include "kv/client/api.h"
 #include "meta/api.h"
 #include "node/node.h"
@@ -44,6 +45,7 @@ class MemoryMonitor {
 
   struct Dependencies {
     node::Node& node;
+    env::Disk& disk;
     kv::Api& kv;
     SpillMonitor& spill;
     Metrics& metrics;
@@ -53,9 +55,11 @@ class MemoryMonitor {
     uint64_t configured = 0;
     uint64_t upper_bound = 0;  // upper bound for any limit, from the machine's or cgroup's memory
   };
+  // Returns the limit that was in effect when the node stopped, within which it must load its
+  // state.
+  [[nodiscard]] static uint64_t limit_at_start(const Limits& limits, env::Disk& disk);
   // The objects in `deps` must outlive this one.
-  MemoryMonitor(const Dependencies& deps, const Limits& limits)
-      : deps_(deps), meta_(deps.node), limits_(limits) {}
+  MemoryMonitor(const Dependencies& deps, const Limits& limits);
 
   // Measures the memory that the node's state machines use, and starts or stops refusing writes
   // accordingly. Should be called several times a second.
@@ -98,6 +102,7 @@ class MemoryMonitor {
 
   void update_usage(const std::vector<GroupId>& groups);
   void update_limit();
+  void save_cluster_limit(Index index);
   [[nodiscard]] bool confirm_limit();
   [[nodiscard]] Usage measure(const std::vector<GroupId>& groups) const;
   void evict(const std::vector<GroupId>& groups);
@@ -111,10 +116,11 @@ class MemoryMonitor {
   const Dependencies deps_;
   meta::Api meta_;
   const Limits limits_;
-  uint64_t cluster_limit_ = 0;     // from the catalogue; zero if it has none
-  Index cluster_limit_index_;      // the local catalogue is stale until it has applied this entry
-  Instant now_;                    // the time of the last poll
-  Instant limit_confirmed_until_;  // see confirm_limit()
+  uint64_t cluster_limit_ = 0;  // from the catalogue; zero if it has none
+  Index cluster_limit_index_;   // the local catalogue is stale until it has applied this entry
+  uint64_t saved_cluster_limit_ = 0;  // the one in the data directory
+  Instant now_;                       // the time of the last poll
+  Instant limit_confirmed_until_;     // see confirm_limit()
   bool is_confirming_limit_ = false;
   // confirm_limit() has failed, so this node does not evict.
   bool limit_confirmation_failed_ = false;

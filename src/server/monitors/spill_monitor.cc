@@ -16,6 +16,11 @@ constexpr Duration kSpillRetryInterval = Duration::seconds(1);
 
 uint64_t excess_of(uint64_t bytes, uint64_t limit) { return bytes - std::min(bytes, limit); }
 
+// A full cache is slightly above the limit now and then. It must not spill when it is loaded.
+uint64_t loading_limit(uint64_t memory_bytes_max) {
+  return memory_bytes_max + memory_bytes_max / 16;
+}
+
 }  // namespace
 
 // A snapshot has the eviction policies after some of their keys. A full cache must not spill while
@@ -26,6 +31,7 @@ void SpillMonitor::prepare(const Config& config, uint64_t memory_bytes_max,
     return;
   }
   budget.bytes_max = memory_bytes_max;
+  budget.loading_bytes_max = loading_limit(memory_bytes_max);
   if (config.spill_memory_percent == 0) {
     budget.include_small_records();
     budget.bytes_max = 0;
@@ -39,29 +45,50 @@ uint64_t SpillMonitor::update(uint64_t unevictable_bytes, uint64_t memory_bytes_
   state::TableSpillBudget& budget = deps_.budget;
   const uint64_t spill_room = excess_of(spilled_bytes_max_, spilled_bytes_);
   if (deps_.config.spill_max != 0) {
-    const uint64_t other_bytes = excess_of(unevictable_bytes, budget.memory_bytes);
-    const uint64_t percent = deps_.config.spill_memory_percent;
-    budget.bytes_max = percent == 0 ? 0 : excess_of(memory_bytes_max, other_bytes);
-    budget.target_bytes = budget.bytes_max;
-    if (spill_room > 0) {
-      // The tables can spill many megabytes before the next update, so the target must not ask for
-      // more than the room. Beyond it, the buffers of their writes would count as fixed memory.
-      budget.target_bytes =
-          std::max(excess_of(memory_bytes_max / 100 * percent, other_bytes),
-                   std::min(excess_of(budget.memory_bytes, spill_room), budget.bytes_max));
-    }
+    update_budget(excess_of(unevictable_bytes, budget.memory_bytes), memory_bytes_max, spill_room);
   }
-  for (const GroupId id : groups) {
-    if (node::Group& group = *deps_.node.group(id);
-        budget.memory_bytes > budget.target_bytes && group.machine().wants_compaction()) {
-      group.wake(now);  // an idle group gets no ticks
-    }
-  }
+  budget.epoch = static_cast<uint16_t>(now.nanos() / state::UseTracker::kEpoch.nanos());
+  wake_groups(groups, now);
   const uint64_t movable_bytes =
       budget.blocks.has_failed_write ? 0 : budget.spillable_bytes + budget.blocks.writing_bytes;
   const uint64_t spillable_bytes = std::min({movable_bytes, unevictable_bytes, spill_room});
+  is_at_limit_ = deps_.config.spill_max != 0 && movable_bytes > spill_room &&
+                 spill_room < memory_bytes_max / 8;
   publish_metrics(spillable_bytes);
   return unevictable_bytes - spillable_bytes + excess_of(spilled_bytes_, spilled_bytes_max_);
+}
+
+// `other_bytes` is the memory outside the tables that cannot be evicted.
+void SpillMonitor::update_budget(uint64_t other_bytes, uint64_t memory_bytes_max,
+                                 uint64_t spill_room) {
+  state::TableSpillBudget& budget = deps_.budget;
+  const uint64_t percent = deps_.config.spill_memory_percent;
+  const uint64_t threshold = excess_of(memory_bytes_max / 100 * percent, other_bytes);
+  budget.bytes_max = percent == 0 ? 0 : excess_of(memory_bytes_max, other_bytes);
+  budget.loading_bytes_max = loading_limit(memory_bytes_max);
+  // The margins keep a value from spilling again right after its return.
+  budget.reload_bytes_max = threshold - threshold / 8;
+  budget.frequent_reload_bytes_max = budget.bytes_max - budget.bytes_max / 32;
+  budget.target_bytes = budget.bytes_max;
+  if (spill_room > 0) {
+    // The tables can spill many megabytes before the next update, so the target must not ask for
+    // more than the room. Beyond it, the buffers of their writes would count as fixed memory.
+    budget.target_bytes =
+        std::max(threshold, std::min(excess_of(budget.memory_bytes, spill_room), budget.bytes_max));
+  }
+}
+
+// An idle group gets no ticks, even if it has to spill, or to bring back values that were read.
+void SpillMonitor::wake_groups(const std::vector<GroupId>& groups, Instant now) {
+  const bool has_new_reads = std::exchange(cold_reads_at_update_, cold_reads()) != cold_reads();
+  if (!has_new_reads && deps_.budget.memory_bytes <= deps_.budget.target_bytes) {
+    return;
+  }
+  for (const GroupId id : groups) {
+    if (node::Group& group = *deps_.node.group(id); group.machine().wants_compaction()) {
+      group.wake(now);
+    }
+  }
 }
 
 uint64_t SpillMonitor::measure(const std::vector<GroupId>& groups) {
@@ -112,6 +139,9 @@ void SpillMonitor::publish_metrics(uint64_t spillable_bytes) const {
             "The part of quorate_state_bytes that can still move to disk.", spillable_bytes);
   set_gauge(metrics, "quorate_state_spilled_bytes",
             "Values of keys that this node has moved from memory to disk.", spilled_bytes_);
+  set_gauge(metrics, "quorate_state_spill_file_bytes",
+            "Disk space of the spilled values, including the dead space between them.",
+            file_bytes());
   set_gauge(metrics, "quorate_state_spilled_max_bytes",
             "Limit for quorate_state_spilled_bytes, above which the memory fills up.",
             spilled_bytes_max_);

@@ -49,12 +49,17 @@ class SpillMonitor {
   // These are the values of the last update().
   [[nodiscard]] uint64_t spilled_bytes() const { return spilled_bytes_; }
   [[nodiscard]] uint64_t spilled_bytes_max() const { return spilled_bytes_max_; }
+  // True if values stay in memory only because of the spill limit.
+  [[nodiscard]] bool is_at_limit() const { return is_at_limit_; }
+  [[nodiscard]] uint64_t file_bytes() const { return deps_.budget.blocks.allocated_bytes; }
   [[nodiscard]] uint64_t cold_reads() const { return deps_.budget.blocks.reads; }
 
  private:
   // Returns the size of the other spilled data, such as the bodies of messages.
   uint64_t measure(const std::vector<GroupId>& groups);
   void update_limit(uint64_t memory_bytes_max, uint64_t other_file_bytes);
+  void update_budget(uint64_t other_bytes, uint64_t memory_bytes_max, uint64_t spill_room);
+  void wake_groups(const std::vector<GroupId>& groups, Instant now);
   void retry_failed_writes(Instant now);
   void publish_metrics(uint64_t spillable_bytes) const;
 
@@ -62,6 +67,8 @@ class SpillMonitor {
   uint64_t disk_room_ = UINT64_MAX;
   uint64_t spilled_bytes_ = 0;
   uint64_t spilled_bytes_max_ = 0;
+  uint64_t cold_reads_at_update_ = 0;
+  bool is_at_limit_ = false;
   bool was_failing_ = false;
   Instant next_retry_at_;
 };
