@@ -12,6 +12,7 @@
 #include "base/text.h"
 #include "bench/common/benches.h"
 #include "programs/cli/bench_help.h"
+#include "programs/system/crash_report.h"
 
 namespace quorate::bench {
 namespace {
@@ -118,4 +119,7 @@ int bench_main(int argc, char** argv) {
 }  // namespace
 }  // namespace quorate::bench
 
-int main(int argc, char** argv) { return quorate::bench::bench_main(argc, argv); }
+int main(int argc, char** argv) {
+  quorate::system::install_crash_report();
+  return quorate::bench::bench_main(argc, argv);
+}

@@ -245,4 +245,7 @@ function(quorate_link_objects program)
   if(lua IN_LIST libraries)
     target_link_options(${program} PRIVATE LINKER:--wrap=strcoll)  # see src/redis/lua/sandbox.cc
   endif()
+  if(programs/system IN_LIST layers)
+    target_link_options(${program} PRIVATE LINKER:--wrap=pthread_create)  # see crash_report.h
+  endif()
 endfunction()

@@ -33,7 +33,7 @@ foreach(program IN ITEMS quorate quorate-dev)
 endforeach()
 
 quorate_layer(programs/server COLD
-  DEPENDS programs/cli programs/system clients/http server listener node os state)
+  DEPENDS programs/cli programs/system clients/http server listener node os state redis/lua)
 quorate_layer(programs/backup COLD
   DEPENDS programs/cli/commands programs/cli programs/system clients/http env os raft state verb
           meta coherence redis redis/wire kv kv/frontend ${services} server
@@ -64,6 +64,12 @@ quorate_program(quorate-sim sim/sim_main.cc programs/sim)
 add_dependencies(tests quorate-sim)
 quorate_layer(programs/sim/world DEPENDS env raft state meta coherence wal rpc node)
 add_subdirectory(sim/world)
+
+# ---- quorate-wal-dump ---------------------------------------------------------------------------
+
+quorate_layer(programs/wal_dump COLD DEPENDS programs/system wal)
+quorate_program(quorate-wal-dump wal_dump/wal_dump_main.cc programs/wal_dump)
+add_dependencies(tests quorate-wal-dump)
 
 # ---- shared by all programs ---------------------------------------------------------------------
 

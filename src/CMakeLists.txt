@@ -39,8 +39,6 @@ quorate_layer(node
 foreach(layer IN ITEMS rpc wal)
   quorate_layer(${layer} DEPENDS env TEST_DEPENDS programs/sim/world LIBRARIES zstd)
 endforeach()
-quorate_program(quorate-wal-dump wal/wal_dump_main.cc wal)
-add_dependencies(tests quorate-wal-dump)
 quorate_layer(testing THROWS)
 target_compile_definitions(testing PRIVATE QUORATE_TREE="${CMAKE_SOURCE_DIR}")
 quorate_layer(env)
@@ -59,6 +57,7 @@ quorate_layer(redis/lua THROWS
   DEPENDS redis redis/wire redis/number state
   TEST_DEPENDS kv
   LIBRARIES lua)
+target_link_options(redis_lua_test PRIVATE LINKER:--wrap=lua_sethook)  # see gc_stress_test.cc
 quorate_layer(redis PURE THROWS
   SUBFOLDERS ordered plain
   DEPENDS state redis/wire redis/number

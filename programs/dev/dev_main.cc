@@ -6,8 +6,10 @@
 #include <string_view>
 
 #include "programs/server/commands.h"
+#include "programs/system/crash_report.h"
 
 int main(int count, char** arguments) {
+  quorate::system::install_crash_report();
   const std::string_view command = count > 1 ? arguments[1] : "";
   if (command == "dev") {
     return quorate::server::dev_main({arguments + 2, arguments + count});

@@ -26,6 +26,7 @@
 #include "programs/cli/verb_commands.h"
 #include "programs/quorate/tour.h"
 #include "programs/server/commands.h"
+#include "programs/system/crash_report.h"
 #include "programs/worker/commands.h"
 #include "server/services/all_services.h"
 #include "server/version.h"
@@ -341,6 +342,7 @@ Args move_flags_after_command(Args words) {
 }  // namespace
 
 int main(int count, char** arguments) {
+  quorate::system::install_crash_report();
   Args words = move_flags_after_command(Args(arguments + 1, arguments + count));
   const bool wants_help = !words.empty() && asks_for_help(words[0]);
   if (words.empty() || (wants_help && (words.size() == 1 || words[1] == "--help"))) {

@@ -18,8 +18,10 @@
 #include "programs/server/commands.h"
 #include "programs/server/join.h"
 #include "programs/server/supervisor.h"
+#include "programs/system/crash_report.h"
 #include "programs/system/files.h"
 #include "programs/system/stop_signal.h"
+#include "redis/lua/lua.h"
 #include "server/access/certificates.h"
 #include "server/access/startup_files.h"
 #include "server/config/descriptor_budget.h"
@@ -41,9 +43,11 @@ once after SIGHUP.
 Flags override the environment, and the environment overrides the file:
 
   quorate server --config /etc/quorate.conf
-  QUORATE_HTTP_LISTEN=0.0.0.0:8001 quorate server --data /var/lib/quorate
-  quorate server --node 1 --cluster-nodes '1=10.0.0.1:9001,2=10.0.0.2:9001,3=10.0.0.3:9001'
-  quorate server --node 4 --cluster-join 10.0.0.1:8001 --raft-listen 10.0.0.4:9001
+  QUORATE_HTTP_LISTEN=127.0.0.1:8080 quorate server --data /var/lib/quorate
+  quorate server --node 1 --raft-listen 10.0.0.1:9001 --tls-directory certs \
+    --cluster-nodes '1=10.0.0.1:9001,2=10.0.0.2:9001,3=10.0.0.3:9001'
+  quorate server --node 4 --raft-listen 10.0.0.4:9001 --access-trust-network true \
+    --cluster-join 10.0.0.1:8001
   quorate server --config /etc/quorate.conf --zone eu-1a --processes 4
 
 Exit codes: 0 stopped; 1 failed, a restart may help (a full disk, a port in
@@ -64,7 +68,7 @@ constexpr std::string_view kConfigHelp =
 'check' reports all errors at once. It also reads the certificates, the root
 token and the data directory, and warns of settings that are unsafe. Examples:
   quorate config check /etc/quorate/quorate.conf
-  quorate config check --http-listen 0.0.0.0:8001 --data /var/lib/quorate
+  quorate config check --http-listen 127.0.0.1:8080 --data /var/lib/quorate
   quorate config show /etc/quorate/quorate.conf
 )";
 
@@ -146,6 +150,13 @@ Logger::Sink make_log_sink(const Config& config) {
   };
 }
 
+// Tells the operator which script may have crashed the node, and whose credentials to revoke.
+void report_running_scripts() {
+  redis::for_each_running_script([](std::string_view hash, std::string_view user) {
+    system::write_crash_line({"  running script=", hash, user.empty() ? "" : " user=", user});
+  });
+}
+
 int run_node(Config config, const std::vector<std::string>& warnings) {
   os::start_background_purging();
   const os::Clock clock;
@@ -186,7 +197,8 @@ int run_node(Config config, const std::vector<std::string>& warnings) {
                                        : NodeRuntime::PeerShutdown::kKeepRunning);
       });
   // The guard records which log entry was being applied, so that a crash loop can be detected.
-  system::on_fatal_signal(node::CrashLoopGuard::on_fatal_signal);
+  system::set_crash_hooks(
+      {.save_state = node::CrashLoopGuard::on_fatal_signal, .describe = report_running_scripts});
   runtime.run();
   if (const Status& failure = runtime.failure(); !failure.ok()) {
     log.error("failed", {{"reason", "the disk failed: " + failure.message()}});

@@ -10,6 +10,7 @@
 #include "base/mutant.h"
 #include "base/text.h"
 #include "programs/sim/runner.h"
+#include "programs/system/crash_report.h"
 
 namespace quorate::sim {
 namespace {
@@ -172,6 +173,7 @@ int run_main(const std::vector<std::string_view>& args) {
 }  // namespace quorate::sim
 
 int main(int argc, char** argv) {
+  quorate::system::install_crash_report();
   if (argc == 2 && std::string_view(argv[1]) == "--version") {
     std::puts("quorate-sim " QUORATE_VERSION);
     return 0;

@@ -27,6 +27,7 @@
 #include "programs/stream/worker/cluster_checkpoints.h"
 #include "programs/stream/worker/run_job.h"
 #include "programs/stream/worker/worker.h"
+#include "programs/system/crash_report.h"
 #include "programs/system/stop_signal.h"
 
 namespace {
@@ -481,6 +482,7 @@ int check_scripts(const std::vector<std::string>& args, bool is_for_flink) {
 }  // namespace
 
 int main(int count, char** args) {
+  quorate::system::install_crash_report();
   quorate::client::hide_environment_secrets();
   if (count == 1 && std::string_view(args[0]) == "run-assigned-job") {
     // A worker starts the process for a job with this word as argv[0].

@@ -131,27 +131,4 @@ void exit_by_signal(int number) {
 
 void ignore_broken_pipes() { std::signal(SIGPIPE, SIG_IGN); }
 
-void on_fatal_signal(void (*handler)()) {
-  static void (*installed_handler)() = nullptr;
-  static std::array<struct sigaction, NSIG> previous_actions;
-  installed_handler = handler;
-  // After a stack overflow, the handler needs an alternate stack. Install one, unless a sanitizer
-  // has already done so.
-  static std::array<char, 64 * 1024> alternate_stack;
-  if (stack_t stack{}; ::sigaltstack(nullptr, &stack) == 0 && stack.ss_flags == SS_DISABLE) {
-    stack = {.ss_sp = alternate_stack.data(), .ss_flags = 0, .ss_size = alternate_stack.size()};
-    (void)::sigaltstack(&stack, nullptr);
-  }
-  struct sigaction action = {};
-  action.sa_flags = SA_ONSTACK;
-  action.sa_handler = [](int number) {
-    installed_handler();
-    (void)::sigaction(number, &previous_actions[number], nullptr);
-    (void)::raise(number);
-  };
-  for (const int number : {SIGABRT, SIGSEGV, SIGBUS, SIGFPE, SIGILL}) {
-    (void)::sigaction(number, &action, &previous_actions[number]);
-  }
-}
-
 }  // namespace quorate::system

@@ -25,9 +25,6 @@ namespace quorate::system {
 [[noreturn]] void exit_by_signal(int number);
 // Makes a write to a closed pipe or socket fail, instead of killing the process.
 void ignore_broken_pipes();
-// Calls `handler` when the process crashes, and then lets the crash proceed. `handler` must be
-// async-signal-safe.
-void on_fatal_signal(void (*handler)());
 
 struct ReceivedSignal {
   int number = 0;

@@ -441,7 +441,9 @@ void fcall(Call& call) {
   const StringList words = words_of_library(
       CollectionRows(call, MetaRowKind::kFunctions, "l").find(reader.rest()).value());
   invocation.function = function;
-  invocation.source = {words[kLibraryHash], words[kLibrarySource]};
+  // The crash report may read the hash after a write has moved the stored library.
+  const std::string hash(words[kLibraryHash]);
+  invocation.source = {hash, words[kLibrarySource]};
   consume_shebang(invocation.source.code, kSyntaxError);
   run_invocation(call, invocation, static_cast<uint8_t>(row->front()));
 }

@@ -20,6 +20,9 @@ namespace {
 constexpr char kAllGlobals[] = "globals";
 constexpr char kLoadingGlobals[] = "loading";
 constexpr char kGlobalsMetatable[] = "metatable";
+// The registry key of a weak table from objects to the numbers that tostring() shows for them. Its
+// element 1 is the last number that was assigned.
+constexpr char kObjectNumbers[] = "numbers";
 // The maximum number of table elements that fit into the Lua heap. A sparse table can report a much
 // larger length, and a library function that loops up to that length would run for too long without
 // yielding.
@@ -159,6 +162,40 @@ void guard_tohex(lua_State* lua) {
   }
 }
 
+// Guards tostring(), which would show the address of an object, and so help to exploit a memory
+// error. The object is replaced by a text of the same form, with a serial number.
+void guard_tostring(lua_State* lua) {
+  if (lua_isnone(lua, 1) || lua_topointer(lua, 1) == nullptr ||
+      luaL_getmetafield(lua, 1, "__tostring") != 0) {
+    return;
+  }
+  lua_settop(lua, 1);
+  lua_getfield(lua, LUA_REGISTRYINDEX, kObjectNumbers);
+  lua_pushvalue(lua, 1);
+  lua_rawget(lua, 2);
+  lua_Integer number = lua_tointeger(lua, -1);
+  if (number == 0) {
+    lua_rawgeti(lua, 2, 1);
+    number = lua_tointeger(lua, -1) + 1;
+    lua_pushinteger(lua, number);
+    lua_rawseti(lua, 2, 1);
+    lua_pushvalue(lua, 1);
+    lua_pushinteger(lua, number);
+    lua_rawset(lua, 2);
+  }
+  lua_pushfstring(lua, "%s: %p", luaL_typename(lua, 1), reinterpret_cast<void*>(number));
+  lua_replace(lua, 1);
+}
+
+void create_object_numbers(lua_State* lua) {
+  lua_newtable(lua);
+  lua_newtable(lua);
+  push_text(lua, "k");
+  lua_setfield(lua, -2, "__mode");
+  lua_setmetatable(lua, -2);
+  lua_setfield(lua, LUA_REGISTRYINDEX, kObjectNumbers);
+}
+
 // ---- replacements -------------------------------------------------------------------------------
 
 // Replaces Lua's pcall. As in Redis, it returns the error of a failed redis.call() as a string
@@ -281,6 +318,8 @@ void add_base_library(lua_State* lua) {
   install_guard<guard_mutation>(lua, "rawset");
   install_guard<guard_mutation>(lua, "setmetatable");
   install_guard<guard_unpack>(lua, "unpack");
+  create_object_numbers(lua);
+  install_guard<guard_tostring>(lua, "tostring");
   install_guard<unwrap_proxy>(lua, "next");
   // pairs() keeps its iterator function in an upvalue. Replace that with our guarded next() from
   // above, so that a script can iterate over a read-only proxy without obtaining the writable table

@@ -144,6 +144,36 @@ TEST(sandbox, a_script_cannot_escape_the_sandbox) {
                    "-nonexistent global variable"}});
 }
 
+TEST(sandbox, tostring_shows_a_serial_number_instead_of_an_address) {
+  check({{"local t = {} return {tostring(t), tostring(type), tostring(t), tostring({})}",
+          "*4 table: 0x1 function: 0x2 table: 0x1 table: 0x3"},
+         {"return tostring(coroutine.create(function() end))", "thread: 0x4"},
+         {"return tostring(setmetatable({}, {__tostring = function() return 'own' end}))", "own"},
+         {"return {tostring(nil), tostring(1.5), tostring('a')}", "*3 nil 1.5 a"},
+         {"tostring()", "-value expected"}});
+}
+
+TEST(sandbox, a_running_script_is_known_with_its_user) {
+  static std::string seen;
+  struct Observer : state::Yielder {
+    bool maybe_yield() override {
+      for_each_running_script([](std::string_view hash, std::string_view user) {
+        seen = std::string(hash).append(" ").append(user);
+      });
+      return true;
+    }
+  } observer;
+  Harness harness;
+  harness.yielder = &observer;
+  harness.access.user = "ada";
+  const std::string hash = Harness::shown(harness.run({"script", "load", "for i = 1, 1e5 do end"}));
+  seen.clear();
+  harness.run({"evalsha", hash, "0"});
+  EXPECT_EQ(std::exchange(seen, {}), hash + " ada");
+  (void)observer.maybe_yield();
+  EXPECT_EQ(seen, "");
+}
+
 TEST(sandbox, a_script_cannot_change_what_the_next_one_sees) {
   Harness harness;
   for (const char* script :

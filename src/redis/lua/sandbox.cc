@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "redis/lua/job.h"
+#include "redis/lua/lua.h"
 #include "state/machine.h"
 
 namespace quorate::redis::lua {
@@ -52,34 +53,53 @@ bool is_large_hash_part(size_t bytes) {
          std::has_single_bit(bytes / kNodeBytes);
 }
 
-// Registers a sandbox while it runs a script, so that __wrap_strcoll(), which gets no lua_State,
-// can find it. A thread may have several paused scripts. Each runs on its own C stack, so a stack
-// address identifies the sandbox.
+// Registers a sandbox while it runs a script, for the crash report and for __wrap_strcoll(), which
+// gets no lua_State. A thread may have several paused scripts. Each runs on its own C stack, so a
+// stack address identifies the sandbox. The guards form a list on those stacks, which remains
+// readable if the heap is damaged.
 class ActiveSandboxGuard {
  public:
-  ActiveSandboxGuard(Sandbox& sandbox, const void* frame) : sandbox_(sandbox), frame_(frame) {
-    active_guards_.push_back(this);
+  ActiveSandboxGuard(Sandbox& sandbox, const RunningScript& script, const void* frame)
+      : sandbox_(sandbox), script_(script), frame_(frame), next_(first_) {
+    first_ = this;
   }
-  ~ActiveSandboxGuard() { std::erase(active_guards_, this); }
+  ~ActiveSandboxGuard() {
+    ActiveSandboxGuard** link = &first_;
+    while (*link != this) {
+      link = &(*link)->next_;
+    }
+    *link = next_;
+  }
   ActiveSandboxGuard(const ActiveSandboxGuard&) = delete;
   ActiveSandboxGuard& operator=(const ActiveSandboxGuard&) = delete;
 
-  static bool exists() { return !active_guards_.empty(); }
+  static bool exists() { return first_ != nullptr; }
   // Returns the sandbox whose script runs on the C stack that contains `frame`. Stacks grow
   // downwards, so it is the sandbox registered at the nearest higher address. REQUIRES: `frame`
   // belongs to a function that Lua has called.
   static Sandbox& of(const void* frame) {
-    ASSERT(!active_guards_.empty(), "Lua must run inside Sandbox::enter()");
+    ASSERT(exists(), "Lua must run inside Sandbox::enter()");
     const auto distance = [frame](const ActiveSandboxGuard* guard) {
       return reinterpret_cast<uintptr_t>(guard->frame_) - reinterpret_cast<uintptr_t>(frame);
     };
-    return std::ranges::min(active_guards_, {}, distance)->sandbox_;
+    const ActiveSandboxGuard* nearest = first_;
+    for (const ActiveSandboxGuard* guard = first_->next_; guard != nullptr; guard = guard->next_) {
+      nearest = std::ranges::min(nearest, guard, {}, distance);
+    }
+    return nearest->sandbox_;
+  }
+  static void for_each_script(void (*visit)(std::string_view hash, std::string_view user)) {
+    for (const ActiveSandboxGuard* guard = first_; guard != nullptr; guard = guard->next_) {
+      visit(guard->script_.invocation.source.hash, guard->script_.call.context.access.user);
+    }
   }
 
  private:
-  static inline thread_local std::vector<const ActiveSandboxGuard*> active_guards_;
+  static inline thread_local ActiveSandboxGuard* first_ = nullptr;
   Sandbox& sandbox_;
+  const RunningScript& script_;
   const void* const frame_;
+  ActiveSandboxGuard* next_;
 };
 
 }  // namespace
@@ -97,7 +117,7 @@ extern "C" [[gnu::used]] int __wrap_strcoll(const char* left, const char* right)
 }
 
 void Sandbox::enter(RunningScript& running_script, lua_CFunction body) {
-  const ActiveSandboxGuard guard(*this, __builtin_frame_address(0));
+  ActiveSandboxGuard guard(*this, running_script, __builtin_frame_address(0));
   running_script_ = &running_script;
   gc_threshold_bytes_ = bytes_ + kHeapBytesMax / 4;
   int status = 0;
@@ -357,3 +377,11 @@ void add_functions(lua_State* lua, std::initializer_list<luaL_Reg> functions) {
 }
 
 }  // namespace quorate::redis::lua
+
+namespace quorate::redis {
+
+void for_each_running_script(void (*visit)(std::string_view hash, std::string_view user)) {
+  lua::ActiveSandboxGuard::for_each_script(visit);
+}
+
+}  // namespace quorate::redis

@@ -64,6 +64,8 @@ class Sandbox {
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
  private:
+  friend class GcStress;  // see gc_stress_test.cc
+
   static constexpr size_t kTicksPerYield = 4096;
   struct AllocationHeader {
     AllocationHeader* previous;

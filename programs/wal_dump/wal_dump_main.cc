@@ -6,6 +6,7 @@
 #include <iostream>
 #include <string_view>
 
+#include "programs/system/crash_report.h"
 #include "wal/dump.h"
 
 namespace {
@@ -27,6 +28,7 @@ bool parse_group(std::string_view text, quorate::wal::DumpOptions& options) {
 }  // namespace
 
 int main(int argc, char** argv) {
+  quorate::system::install_crash_report();
   if (argc == 2 && std::string_view(argv[1]) == "--version") {
     std::cout << "quorate-wal-dump " QUORATE_VERSION "\n";
     return 0;
