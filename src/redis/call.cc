@@ -549,6 +549,7 @@ bool Call::expire(std::string_view key, Stamp expires) {
 
 void Call::move(DbKey source, DbKey target) {
   KeyEntry key = find(source, true);
+  ASSERT(key.found && (source.db != target.db || source.key != target.key));
   // Copy the value, because the removals below invalidate the view.
   const std::string value(key.value);
   key.value = value;
@@ -561,6 +562,7 @@ void Call::move(DbKey source, DbKey target) {
 void Call::copy(DbKey source, DbKey target) {
   remove(target);
   const KeyEntry key = find(source, true);
+  ASSERT(key.found, "the source must exist, and must not be the target");
   if (key.type == Type::kString) {
     const std::string value(key.value);
     return put(target, {.value = value, .expires = key.expires});

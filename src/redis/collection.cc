@@ -35,9 +35,8 @@ void prefetch_rows_after(state::Table::Cursor at) {
 
 // Returns the first key after all keys with this prefix. REQUIRES: not all bytes are 0xff.
 std::string prefix_end(std::string prefix) {
-  while (static_cast<uint8_t>(prefix.back()) == 0xff) {
-    prefix.pop_back();
-  }
+  prefix.resize(prefix.find_last_not_of('\xff') + 1);
+  ASSERT(!prefix.empty());
   ++prefix.back();
   return prefix;
 }

@@ -603,6 +603,7 @@ Status NodeRuntime::open_http() {
 
 // REQUIRES: this node serves Redis clients.
 std::string NodeRuntime::resp_address() const {
+  ASSERT(config_.resp_listen.has_value());
   return advertised_address(config_.resp_advertise, *config_.resp_listen,
                             config_.resp_listen->port);
 }
@@ -721,6 +722,7 @@ Status NodeRuntime::open_resp() {
 
 // REQUIRES: open_resp() has succeeded.
 Status NodeRuntime::open_sentinel() {
+  ASSERT(resp_topology_ != nullptr);
   resp::Frontend::Options options = frontend_options();
   options.sentinel_names = config_.sentinel_names;
   sentinel_ = std::make_unique<resp::Frontend>(

@@ -6,6 +6,7 @@
 #include <cmath>
 #include <numbers>
 
+#include "base/assert.h"
 #include "base/text.h"
 
 namespace quorate::redis {
@@ -136,6 +137,7 @@ bool GeoPoint::is_in_bounds() const {
 }
 
 Score GeoPoint::score() const {
+  ASSERT(is_in_bounds());
   return Score(static_cast<double>(finest_cell(*this, kLatitudeMax)));
 }
 

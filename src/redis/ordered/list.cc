@@ -248,6 +248,7 @@ void List::pop(SequenceSide end, uint64_t max, const Visit& visit) {
 }
 
 void List::trim(SequenceSide end, uint64_t remove_count) {
+  ASSERT(remove_count < count);
   const uint64_t kept = count - remove_count;
   if (remove_count > block_at(end).count + kBlockCountMax) {
     count -= std::exchange(block_at(end), {}).count;
@@ -314,6 +315,7 @@ void List::for_each(ElementRange span, const Visit& visit) {
   if (span.count == 0) {
     return;
   }
+  ASSERT(span.skip + span.count <= count);
   for (BlockCursor block = seek(span.skip);; block.next()) {
     const Elements elements = block.elements();
     for (size_t at = std::exchange(span.skip, 0); at < elements.size(); ++at) {
@@ -339,6 +341,7 @@ void List::search(SequenceSide from, const std::function<bool(std::string_view)>
 // ---- changes in the middle ----------------------------------------------------------------------
 
 void List::set(uint64_t index, std::string_view element) {
+  ASSERT(index < count);
   require_element_size(element);
   const BlockCursor block = seek(index);
   Elements elements = block.elements();
@@ -347,6 +350,7 @@ void List::set(uint64_t index, std::string_view element) {
 }
 
 void List::insert(uint64_t index, std::string_view element) {
+  ASSERT(index <= count);
   if (index == count) {
     return push(SequenceSide::kLast, element);
   }

@@ -42,7 +42,7 @@ class List final : public Collection {
   void push(SequenceSide end, std::string_view element);
   // Removes up to `max` elements from one end, and passes each to `visit` first.
   void pop(SequenceSide end, uint64_t max, const Visit& visit);
-  // Like pop(), but erases whole blocks without decoding them. REQUIRES: removed < count.
+  // Like pop(), but erases whole blocks without decoding them. REQUIRES: remove_count < count.
   void trim(SequenceSide end, uint64_t remove_count);
   // REQUIRES: index < count.
   void set(uint64_t index, std::string_view element);

@@ -12,6 +12,7 @@ void SortedSet::put(ScoredMember scored, std::optional<Score> old_score) {
 }
 
 void SortedSet::erase_range(ElementRange span) {
+  ASSERT(span.count == 0 || span.skip + span.count <= count);
   if (span.count == 0 || !has_rows() || !is_worth_a_scan(span.count, count)) {
     return for_each_row(score_index, SequenceSide::kFirst, span,
                         [this](const CollectionRows::Cursor& at) {

@@ -158,6 +158,7 @@ Stream::Stream(Call& call, std::string_view key)
 }
 
 void Stream::add(EntryId id, Arguments words) {
+  ASSERT(id > last_id && words.size() % 2 == 0);
   std::array<std::string, 2> encoded;  // names and values
   for (size_t at = 0; at < words.size(); ++at) {
     call().maybe_yield_for_bytes(words[at].size());

@@ -129,6 +129,7 @@ struct SparseRun {
 
 // REQUIRES: the rank is at most kSparseRankMax.
 void append_run(SparseRun run, std::string& value) {
+  ASSERT(run.rank <= kSparseRankMax);
   while (run.length > 0) {
     const size_t length_minus_one =
         std::min<size_t>(run.length, run.rank == 0 ? kRegisterCount : 4) - 1;

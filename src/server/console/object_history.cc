@@ -133,6 +133,7 @@ std::vector<ObjectId> ObjectHistory::tracked() const {
 }
 
 void ObjectHistory::write(const ObjectId& object, http::JsonWriter& json) const {
+  ASSERT(is_tracked(object));
   const LineSpecs specs = line_specs_of(object.service);
   json.begin_object().field("step", kStepSeconds).field("end", step_ * kStepSeconds);
   json.key("points").begin_object();
