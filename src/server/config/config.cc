@@ -518,6 +518,30 @@ void check_processes(const Config& config, SettingsCollector& collector) {
       "access.control needs access.root_token_file, which the processes use to join the cluster");
 }
 
+// Refuses a port that would serve the network without authenticating its peers.
+void check_exposure(const Config& config, SettingsCollector& collector) {
+  const auto require_loopback = [&](std::string_view key, const std::optional<Address>& address,
+                                    std::string_view protection) {
+    if (address.has_value() && !address->is_loopback() && !config.access_trust_network) {
+      collector.add_problem(
+          "config", str_format("{} ({}) is open to the network without authentication. Either set "
+                               "{}, or, if everyone who can reach the port may read and change all "
+                               "data, set access.trust_network = true "
+                               "(QUORATE_ACCESS_TRUST_NETWORK=true)",
+                               key, address->text(), protection));
+    }
+  };
+  if (!config.access_control && config.tls_clients != "required") {
+    constexpr std::string_view kProtection = "access.control = true";
+    require_loopback("http.listen", config.http_listen, kProtection);
+    require_loopback("resp.listen", config.resp_listen, kProtection);
+    require_loopback("sentinel.listen", config.sentinel_listen, kProtection);
+  }
+  if (!config.tls()) {
+    require_loopback("raft.listen", config.raft_listen, "tls.directory");
+  }
+}
+
 // Runs the checks that involve several settings.
 void check_consistency(const Config& config, SettingsCollector& collector) {
   check_timeouts(config, collector);
@@ -656,6 +680,7 @@ Result<Config> load_config(const ConfigSources& sources) {
   check_consistency(config, collector);
   if (collector.problems().empty()) {
     fill_advertised_addresses(sources.host_name, config, collector);
+    check_exposure(config, collector);
   }
   if (!collector.problems().empty()) {
     return Status(Code::kInvalidArgument, collector.problems());

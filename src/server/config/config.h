@@ -119,6 +119,7 @@ struct Config {
   std::string tls_clients;  // client certificates: "optional" or "required"
 
   bool access_control = false;
+  bool access_trust_network = false;
   std::string access_root_token_file;
 
   Duration election_timeout_min;

@@ -429,6 +429,10 @@ constexpr ConfigKeySpec kKeys[] = {
      "Every request needs a user or token with sufficient permissions. Only GET /healthz, /readyz, "
      "/docs, /openapi.json and the files of the console stay open.",
      set_flag<&Config::access_control>},
+    {"access.trust_network", "flag", "false",
+     "Lets the node listen beyond loopback without access control or TLS. Everyone who can reach "
+     "its ports can then read and change all data, and run commands on the workers.",
+     set_flag<&Config::access_trust_network>},
     {"access.root_token_file", "path", "",
      "File with the root token, a secret of at least 32 characters that has all permissions. You "
      "need it to create the first user, and this node uses it to join a cluster.",

@@ -22,6 +22,8 @@ Result<Config> load(std::string file, std::vector<std::string> arguments = {},
   return load_config({std::move(file), "q.conf", std::move(env), std::move(arguments)});
 }
 
+constexpr char kTrustedNetwork[] = "[access]\ntrust_network = true\n";
+
 TEST(config, defaults_match_the_table_of_settings) {
   const Result<Config> config = load("");
   ASSERT_TRUE(config.ok()) << config.status().message();
@@ -96,14 +98,14 @@ TEST(config, a_node_on_a_wildcard_address_advertises_its_address_from_the_member
                                                "--http-listen",   "[::]:8001",
                                                "--resp-listen",   "0.0.0.0:7001",
                                                "--cluster-nodes", "1=a:9001,2=b:9002"};
-  const Result<Config> config = load("", everywhere);
+  const Result<Config> config = load(kTrustedNetwork, everywhere);
   ASSERT_TRUE(config.ok()) << config.status().message();
   EXPECT_EQ(config->raft_advertise->text(), "b:9002");
   EXPECT_EQ(config->http_advertise->text(), "b:8001");
   EXPECT_EQ(config->resp_advertise->text(), "b:7001");
   const Result<Config> with_advertise =
-      load("", {"--http-listen", "0.0.0.0:8001", "--http-advertise", "c:1", "--cluster-nodes",
-                "1=a:9001,http=a:8009"});
+      load(kTrustedNetwork, {"--http-listen", "0.0.0.0:8001", "--http-advertise", "c:1",
+                             "--cluster-nodes", "1=a:9001,http=a:8009"});
   ASSERT_TRUE(with_advertise.ok()) << with_advertise.status().message();
   EXPECT_EQ(with_advertise->http_advertise->text(), "c:1")
       << "what is said counts before what is known";
@@ -112,7 +114,7 @@ TEST(config, a_node_on_a_wildcard_address_advertises_its_address_from_the_member
 
 TEST(config, a_single_node_advertises_its_host_name) {
   ConfigSources sources;
-  sources.arguments = {"--http-listen", "0.0.0.0:8001"};
+  sources.arguments = {"--http-listen", "0.0.0.0:8001", "--access-trust-network=true"};
   sources.host_name = "box";
   const Result<Config> config = load_config(sources);
   ASSERT_TRUE(config.ok()) << config.status().message();
@@ -121,13 +123,36 @@ TEST(config, a_single_node_advertises_its_host_name) {
 
 TEST(config, a_node_on_a_wildcard_address_without_an_advertised_address_is_refused) {
   const Result<Config> config =
-      load("", {"--raft-listen", "0.0.0.0:9001", "--cluster-join", "10.0.0.1:8001"});
+      load(kTrustedNetwork, {"--raft-listen", "0.0.0.0:9001", "--cluster-join", "10.0.0.1:8001"});
   ASSERT_FALSE(config.ok());
   EXPECT_NE(config.status().message().find("raft.advertise"), std::string::npos);
-  EXPECT_FALSE(load("", {"--http-listen", "0.0.0.0:8001"}).ok());
-  EXPECT_TRUE(load("", {"--raft-listen", "0.0.0.0:9001", "--raft-advertise", "10.0.0.2:9001",
-                        "--cluster-join", "10.0.0.1:8001"})
+  EXPECT_FALSE(load(kTrustedNetwork, {"--http-listen", "0.0.0.0:8001"}).ok());
+  EXPECT_TRUE(load(kTrustedNetwork, {"--raft-listen", "0.0.0.0:9001", "--raft-advertise",
+                                     "10.0.0.2:9001", "--cluster-join", "10.0.0.1:8001"})
                   .ok());
+}
+
+TEST(config, a_port_beyond_loopback_needs_authentication_or_a_trusted_network) {
+  const std::string control = "[access]\ncontrol = true\n";
+  const std::string tls = "[tls]\ndirectory = \"certs\"\n";
+  const auto error_of = [](const std::string& file, const std::string& key, const char* address) {
+    return load(file + "[resp]\nlisten = \"127.0.0.1:7001\"\n", {flag_of(key), address})
+        .status()
+        .message();
+  };
+  for (const std::string key : {"http.listen", "resp.listen", "sentinel.listen", "raft.listen"}) {
+    const bool is_raft = key == "raft.listen";
+    const std::string error = error_of("", key, "10.0.0.1:1");
+    EXPECT_TRUE(error.contains(key + " (10.0.0.1:1) is open to the network")) << error;
+    EXPECT_TRUE(error.contains(is_raft ? "tls.directory" : "access.control = true")) << error;
+    EXPECT_TRUE(error.contains("access.trust_network = true")) << error;
+    EXPECT_NE(error_of("", key, "127.example.com:1"), "") << key;
+    EXPECT_EQ(error_of("", key, "127.0.0.2:1"), "");
+    EXPECT_EQ(error_of(kTrustedNetwork, key, "10.0.0.1:1"), "");
+    EXPECT_EQ(error_of(control, key, "10.0.0.1:1").empty(), !is_raft) << key;
+    EXPECT_EQ(error_of(tls, key, "10.0.0.1:1").empty(), is_raft) << key;
+    EXPECT_EQ(error_of(tls + "clients = \"required\"\n", key, "10.0.0.1:1"), "");
+  }
 }
 
 TEST(config, access_control_that_can_be_bypassed_causes_a_warning) {
@@ -137,7 +162,7 @@ TEST(config, access_control_that_can_be_bypassed_causes_a_warning) {
   const std::string tls =
       "[tls]\nauthority = \"ca.pem\"\ncertificate = \"node-1.pem\"\nkey = \"node-1.key\"\n";
   const auto doubts = [](const std::string& file) {
-    const Result<Config> config = load(file);
+    const Result<Config> config = load(file, {"--access-trust-network=true"});
     EXPECT_TRUE(config.ok()) << config.status().message();
     return config_warnings(*config);
   };
@@ -169,6 +194,8 @@ listen = "0.0.0.0:8001"
 hosts = ["db.example", "*"]
 [cluster]
 nodes = ["1=a.example:9001,http=b.example:8001", "2=c.example:9001"]
+[access]
+control = true
 )");
   ASSERT_TRUE(config.ok()) << config.status().message();
   const std::vector<std::string> names = allowed_host_names(*config);
@@ -286,9 +313,9 @@ TEST(config, conflicts_between_settings_are_reported_together_with_invalid_value
   const Result<Config> broken = load("[consensus]\nelection_timeout_max = \"x\"\n");
   ASSERT_FALSE(broken.ok());
   EXPECT_EQ(broken.status().message().find('\n'), std::string::npos) << broken.status().message();
-  EXPECT_TRUE(load("[http]\nlisten = \"a:0\"\n[resp]\nlisten = \"a:0\"\n").ok());
-  EXPECT_FALSE(load("[http]\nlisten = \"a:1\"\nadvertise = \"a:1\"\n[resp]\n"
-                    "listen = \"0.0.0.0:1\"\n")
+  EXPECT_TRUE(load(kTrustedNetwork, {"--http-listen=a:0", "--resp-listen=a:0"}).ok());
+  EXPECT_FALSE(load(kTrustedNetwork,
+                    {"--http-listen=a:1", "--http-advertise=a:1", "--resp-listen=0.0.0.0:1"})
                    .ok());
 }
 
