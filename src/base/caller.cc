@@ -119,6 +119,14 @@ bool Caller::is_cluster_admin() const {
   return false;
 }
 
+bool Caller::may_destroy_or_configure() const {
+  return std::ranges::any_of(grants_, [](const Grant& grant) {
+    const bool may_destroy =
+        (grant.rights & rights::kWrite) != 0 && (grant.denied_categories & rights::kDangerous) == 0;
+    return may_destroy || (grant.rights & rights::kAdmin) != 0;
+  });
+}
+
 uint32_t user_hash_of(std::string_view name) {
   if (name.empty()) {
     return 0;

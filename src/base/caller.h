@@ -25,7 +25,17 @@ inline constexpr uint8_t kAll = kRead | kWrite | kAdmin;
 // range of keys at once. Unlike a right, a category need not be granted. A caller with the normal
 // rights for such a request may send it, unless one of the caller's grants denies the category.
 inline constexpr uint8_t kDangerous = 8;
-inline constexpr uint8_t kCategories = kDangerous;
+// kScripting is the category of the commands that run or manage Lua scripts and functions.
+inline constexpr uint8_t kScripting = 16;
+inline constexpr uint8_t kCategories = kDangerous | kScripting;
+
+struct Name {
+  std::string_view name;
+  uint8_t bit;
+};
+inline constexpr Name kCategoryNames[] = {{"dangerous", kDangerous}, {"scripting", kScripting}};
+inline constexpr char kUnknownCategoryError[] =
+    "'deny' must be a list of categories; the categories are 'dangerous' and 'scripting'";
 }  // namespace rights
 
 class Caller {
@@ -75,6 +85,8 @@ class Caller {
   // True if the caller may manage the cluster itself: members, users, and everything else that
   // belongs to no single service.
   [[nodiscard]] bool is_cluster_admin() const;
+  // False if the caller cannot succeed with any destructive or administrative request.
+  [[nodiscard]] bool may_destroy_or_configure() const;
   // True if this caller still has each grant that the same user had earlier, or a wider one.
   [[nodiscard]] bool has_all_grants_of(const Caller& earlier) const;
 

@@ -16,13 +16,8 @@ namespace {
 namespace json = boost::json;
 using AccessKind = AccessAdmin::Kind;
 
-struct PermissionName {
-  std::string_view name;
-  uint8_t bit;
-};
-constexpr PermissionName kRights[] = {
+constexpr rights::Name kRights[] = {
     {"read", rights::kRead}, {"write", rights::kWrite}, {"admin", rights::kAdmin}};
-constexpr PermissionName kCategories[] = {{"dangerous", rights::kDangerous}};
 
 // ---- reading ------------------------------------------------------------------------------------
 
@@ -48,13 +43,13 @@ Result<state::ServiceId> read_service(const std::string& name) {
 // Converts a JSON list of names to a bit mask. Returns nullopt if the value is not a list, or if it
 // has a name that is not in `names`.
 std::optional<uint8_t> parse_permission_bits(const json::value& list,
-                                             std::span<const PermissionName> names) {
+                                             std::span<const rights::Name> names) {
   if (!list.is_array()) {
     return std::nullopt;
   }
   uint8_t bits = 0;
   for (const json::value& value : list.get_array()) {
-    const auto match = std::ranges::find_if(names, [&value](const PermissionName& entry) {
+    const auto match = std::ranges::find_if(names, [&value](const rights::Name& entry) {
       return value.is_string() && std::string_view(value.get_string()) == entry.name;
     });
     if (match == names.end()) {
@@ -78,10 +73,9 @@ Result<uint8_t> read_rights(const json::object& object) {
 Result<uint8_t> read_denied_categories(const json::object& object) {
   const json::value* const list = object.if_contains("deny");
   const std::optional<uint8_t> bits =
-      list == nullptr ? uint8_t{0} : parse_permission_bits(*list, kCategories);
+      list == nullptr ? uint8_t{0} : parse_permission_bits(*list, rights::kCategoryNames);
   if (!bits.has_value()) {
-    return invalid_argument_error(
-        "'deny' must be a list of categories; the only category is 'dangerous'");
+    return invalid_argument_error(rights::kUnknownCategoryError);
   }
   return *bits;
 }
@@ -127,9 +121,9 @@ Result<AccessAdmin::Grants> read_grants(const json::object& object) {
 // ---- writing ------------------------------------------------------------------------------------
 
 void write_permission_names(std::string_view field, uint8_t bits,
-                            std::span<const PermissionName> names, JsonWriter& json) {
+                            std::span<const rights::Name> names, JsonWriter& json) {
   json.key(field).begin_array();
-  for (const PermissionName& entry : names) {
+  for (const rights::Name& entry : names) {
     if ((bits & entry.bit) != 0) {
       json.text(entry.name);
     }
@@ -148,7 +142,7 @@ void write_grant(const meta::Grant& grant, JsonWriter& json) {
   json.field("prefix", grant.prefix);
   write_permission_names("rights", grant.rights, kRights, json);
   if (grant.denied_categories != 0) {
-    write_permission_names("deny", grant.denied_categories, kCategories, json);
+    write_permission_names("deny", grant.denied_categories, rights::kCategoryNames, json);
   }
   json.end_object();
 }
@@ -252,7 +246,7 @@ void write_rights(const Request& request, state::ServiceId id, JsonWriter& json)
   const std::string prefix(request.query_value("prefix").value_or(""));
   const Caller::AccessScope scope = {.service = static_cast<uint8_t>(id)};
   json.key("may").begin_array();
-  for (const PermissionName& right : kRights) {
+  for (const rights::Name& right : kRights) {
     if (request.caller == nullptr || request.caller->is_allowed(right.bit, scope, prefix)) {
       json.text(right.name);
     }

@@ -1,12 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "meta/commands.h"
 
+#include <algorithm>
+
+#include "base/caller.h"
 #include "meta/format.h"
 #include "state/registry.h"
 
 namespace quorate::meta {
 
 uint8_t level_of(const Command& command) {
+  const auto denies_scripting = [](const Grant& grant) {
+    return (grant.denied_categories & rights::kScripting) != 0;
+  };
+  if (const auto* const put = std::get_if<PutPrincipal>(&command);
+      put != nullptr && std::ranges::any_of(put->principal.grants, denies_scripting)) {
+    return kLevel6;
+  }
   return command.index() >= verb::position_of<CreateKeyspace, Command>() ? kLevel4 : 0;
 }
 

@@ -348,6 +348,8 @@ using Command =
 
 // This format level adds CreateKeyspace and the commands after it, and lets tokens expire.
 inline constexpr uint8_t kLevel4 = 4;
+// This format level lets a grant deny rights::kScripting.
+inline constexpr uint8_t kLevel6 = 6;
 // Returns the format level that the command needs.
 [[nodiscard]] uint8_t level_of(const Command& command);
 

@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "base/caller.h"
 #include "base/limits.h"
 #include "base/prng.h"
 #include "meta/commands.h"
@@ -82,6 +83,15 @@ std::vector<Success> every_success() {
           PrincipalList{{principal}, false},
           MapUnchanged{8},
           MapFound{map}};
+}
+
+TEST(meta_level, only_a_denial_of_scripts_needs_format_level_6) {
+  PutPrincipal put;
+  put.principal.grants.resize(2);
+  put.principal.grants[0].denied_categories = rights::kDangerous;
+  EXPECT_EQ(level_of(put), 0);
+  put.principal.grants[1].denied_categories = rights::kScripting;
+  EXPECT_EQ(level_of(put), 6);
 }
 
 TEST(meta_codec, every_command_round_trips) {

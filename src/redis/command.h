@@ -70,6 +70,16 @@ inline constexpr uint32_t kReadFast = kReadOnly | kFast;
          (flags & (kWrite | kMayReplicate)) != 0;
 }
 
+// Returns the categories (base/caller.h) by which a grant can deny a command. Every command of the
+// group "scripting" has kNoScript, except HELP, so a single test rules out the common commands.
+[[nodiscard]] constexpr uint8_t deniable_categories(uint32_t flags, std::string_view group) {
+  if ((flags & (kDangerous | kNoScript)) == 0) [[likely]] {
+    return 0;
+  }
+  return ((flags & kDangerous) != 0 ? rights::kDangerous : 0) |
+         (group == "scripting" ? rights::kScripting : 0);
+}
+
 // A key that a command uses, and the rights (base/caller.h) that the client needs on that key.
 struct KeyUse {
   std::string_view key;

@@ -246,7 +246,8 @@ constexpr FlagSpec kScopeFlag = {
     "--keyspace", "NAME",
     "limit the grants to this keyspace ('*' for all); Redis AUTH selects this keyspace"};
 constexpr FlagSpec kDenyFlag = {"--deny", "CATEGORY,...",
-                                "'dangerous' forbids FLUSHALL, KEYS and similar commands"};
+                                "'dangerous' forbids FLUSHALL, KEYS and similar commands; "
+                                "'scripting' forbids Lua scripts and functions"};
 
 FlagSpec grant_flag() {
   static const std::string kText =

@@ -706,8 +706,8 @@ Status Api::check_permission(const Caller* caller, KeyspaceId keyspace,
     return Status::success();
   }
   const Caller::AccessScope scope{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
-  if ((command.flags & redis::kDangerous) != 0 &&
-      !caller->is_allowed(rights::kDangerous, scope, "")) {
+  if (const uint8_t categories = redis::deniable_categories(command.flags, command.group);
+      categories != 0 && !caller->is_allowed(categories, scope, "")) {
     return permission_error(*caller, command.name, "");
   }
   redis::KeyUses uses;

@@ -296,7 +296,8 @@ std::string Client::rights_error(const CommandTable::Entry& entry) const {
   if ((flags & kAdmin) != 0 && !caller()->is_cluster_admin()) {
     return "NOPERM only administrators of the cluster may use this command";
   }
-  if ((flags & kDangerous) != 0 && !login_.has_rights(rights::kDangerous, "")) {
+  if (const uint8_t categories = redis::deniable_categories(flags, entry.spec->group);
+      categories != 0 && !login_.has_rights(categories, "")) {
     return str_format("NOPERM this user has no permissions to run the '{}' command", entry.name);
   }
   if ((flags & kAdmin) == 0) {

@@ -137,6 +137,10 @@ AclRules acl_rules_of(const meta::Principal& user, const std::string& keyspace) 
   } else {
     rules.commands = "+@all -@admin";
   }
+  const bool allows_scripts = all_rights != 0 && (denied_categories & rights::kScripting) == 0;
+  if (allows_scripts != rules.commands.starts_with("+@all")) {
+    rules.commands += allows_scripts ? " +@scripting" : " -@scripting";
+  }
   if ((denied_categories & rights::kDangerous) != 0) {
     rules.commands += " -@dangerous";
   }
@@ -215,8 +219,10 @@ struct AclChange {
   std::string password;
   std::set<std::string> prefixes;
   std::set<std::string> channel_prefixes;
+  bool has_command_rule = false;
   uint8_t granted_rights = 0;
-  uint8_t denied_categories = 0;
+  // As in Valkey, neither @read nor @write includes the commands of @scripting.
+  uint8_t denied_categories = rights::kScripting;
 
   // Adds one rule of ACL SETUSER. Returns false if Quorate has no equivalent for the rule, or if it
   // would cancel an earlier rule of the same command.
@@ -232,18 +238,36 @@ struct AclChange {
       is_enabled = true;
     } else if (rule.size() > 1 && rule.front() == '>' && password.empty()) {
       password = rule.substr(1);
-    } else if ((word == "+@all" || word == "allcommands") && denied_categories == 0) {
-      granted_rights = rights::kRead | rights::kWrite;
-    } else if ((word == "+@read" || word == "+@write") && denied_categories == 0) {
-      granted_rights |= word == "+@read" ? rights::kRead : rights::kWrite;
-    } else if (word == "-@dangerous") {
-      denied_categories = rights::kDangerous;
+    } else if (add_command_rule(word)) {
+      has_command_rule = true;
     } else if (word == "allkeys") {
       return add_pattern("~*");
     } else if (word == "allchannels") {
       return add_pattern("&*");
     } else if (word != "-@admin") {  // a no-op: ACL SETUSER never grants the admin role
       return add_pattern(rule);
+    }
+    return true;
+  }
+
+  [[nodiscard]] bool add_command_rule(std::string_view word) {
+    const bool allows_dangerous = (denied_categories & rights::kDangerous) == 0;
+    if (word == "-@all" || word == "nocommands") {
+      granted_rights = 0;
+      denied_categories = rights::kScripting;
+    } else if ((word == "+@all" || word == "allcommands") && allows_dangerous) {
+      granted_rights = rights::kRead | rights::kWrite;
+      denied_categories = 0;
+    } else if ((word == "+@read" || word == "+@write") && allows_dangerous) {
+      granted_rights |= word == "+@read" ? rights::kRead : rights::kWrite;
+    } else if (word == "+@scripting") {
+      denied_categories &= static_cast<uint8_t>(~rights::kScripting);
+    } else if (word == "-@scripting") {
+      denied_categories |= rights::kScripting;
+    } else if (word == "-@dangerous") {
+      denied_categories |= rights::kDangerous;
+    } else {
+      return false;
     }
     return true;
   }
@@ -264,7 +288,7 @@ struct AclChange {
     const auto invalid = [](const char* text) { return Status(Code::kInvalidArgument, text); };
     if (existing_user != nullptr && !resets_user) {
       if (!resets_password || password.empty() || !prefixes.empty() || !channel_prefixes.empty() ||
-          granted_rights != 0 || denied_categories != 0) {
+          has_command_rule) {
         return invalid(
             "the rules for an existing user must begin with 'reset', or be 'resetpass >PASSWORD'");
       }
@@ -275,6 +299,9 @@ struct AclChange {
     }
     if (!channel_prefixes.empty() && channel_prefixes != prefixes) {
       return invalid("the channel patterns must be the same as the key patterns");
+    }
+    if (granted_rights == 0 && (denied_categories & rights::kScripting) == 0) {
+      return invalid("the rule '+@scripting' must be combined with '+@read' or '+@write'");
     }
     std::vector<meta::Grant> new_grants;
     for (const std::string& prefix : granted_rights == 0 ? std::set<std::string>() : prefixes) {

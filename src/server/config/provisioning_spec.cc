@@ -143,6 +143,21 @@ Result<std::string> read_text_file(const std::string& path) {
   return Status(Code::kNotFound, str_format("cannot read {}: {}", path, std::strerror(errno)));
 }
 
+Result<uint8_t> read_denied_categories(const SectionKeys& keys) {
+  uint8_t categories = 0;
+  if (!keys.contains("deny")) {
+    return categories;
+  }
+  for (const std::string_view name : keys.at("deny").values) {
+    const auto found = std::ranges::find(rights::kCategoryNames, name, &rights::Name::name);
+    if (found == std::end(rights::kCategoryNames)) {
+      return invalid_argument(rights::kUnknownCategoryError);
+    }
+    categories |= found->bit;
+  }
+  return categories;
+}
+
 Result<std::string> read_password(const SectionKeys& keys, const std::string& file) {
   if (keys.contains("password") == keys.contains("password_file")) {
     return invalid_argument("a user must have either 'password' or 'password_file'");
@@ -171,14 +186,8 @@ Result<ProvisioningSpec::User> read_user(const std::string& name, const SectionK
     return invalid_argument(password->empty() ? "the password must not be empty"
                                               : "'grants' is missing");
   }
-  std::vector<std::string> denied;
-  if (keys.contains("deny")) {
-    denied = keys.at("deny").values;
-  }
-  if (std::ranges::count(denied, "dangerous") != std::ssize(denied)) {
-    return invalid_argument(
-        "'deny' must be a list of categories; the only category is 'dangerous'");
-  }
+  const Result<uint8_t> denied = read_denied_categories(keys);
+  RETURN_IF_ERROR(denied);
   std::string scope;
   if (keys.contains("keyspace")) {
     scope = keys.at("keyspace").values[0];
@@ -193,7 +202,7 @@ Result<ProvisioningSpec::User> read_user(const std::string& name, const SectionK
     const Result<meta::Grant> grant = meta::parse_grant(text, scope);
     RETURN_IF_ERROR(grant);
     user.grants.push_back(*grant);
-    user.grants.back().denied_categories = denied.empty() ? 0 : rights::kDangerous;
+    user.grants.back().denied_categories = *denied;
   }
   return user;
 }
