@@ -445,7 +445,7 @@ Result<RemoteTask> parse_remote_task(const cli::Arguments& arguments) {
       parse_resource_amounts(arguments.value("--needs").value_or(""), "--needs");
   RETURN_IF_ERROR(needs);
   remote.secret_key = client::new_idempotency_key();
-  remote.run.name = "exec-" + remote.secret_key.substr(0, 16);
+  remote.run.name = "exec-" + client::new_idempotency_key().substr(0, 16);
   remote.run.pool = arguments.value("--pool").value_or("default");
   remote.run.retention = kCommandRetention;
   remote.run.time_limit = kCommandKeepAliveTimeout;

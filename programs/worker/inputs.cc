@@ -28,6 +28,13 @@ namespace {
 
 namespace fs = std::filesystem;
 
+// True if `path` exists below `folder` once ".." and symbolic links have been resolved.
+bool resolves_into(const fs::path& folder, const fs::path& path) {
+  std::error_code error;
+  const std::string resolved_folder = fs::canonical(folder, error);
+  return !error && fs::canonical(path, error).string().starts_with(resolved_folder + "/");
+}
+
 // Bind-mounts a directory or a file, including everything mounted below it.
 bool bind_mount(const std::string& from, const std::string& to) {
   return mount(from.c_str(), to.c_str(), nullptr, MS_BIND | MS_REC, nullptr) == 0;
@@ -335,7 +342,11 @@ Result<FileManifest> UploadedInputs::find_artifacts(const std::string& run,
   FileManifest artifacts = {{folder}, {}};
   for (const std::string& glob : globs) {
     for (const std::string& name : runner::expand_glob(host_folder, glob)) {
-      ManifestFile file = make_manifest_file(str_format("{}/{}", host_folder, name));
+      const fs::path host_path = str_format("{}/{}", host_folder, name);
+      if (!resolves_into(run_folder(run), host_path.parent_path())) {
+        continue;
+      }
+      ManifestFile file = make_manifest_file(host_path);
       file.path = str_format("{}/{}", folder, name);
       if (!file.digest.empty() &&
           std::exchange(uploaded_digests[file.path], file.digest) != file.digest) {
@@ -355,7 +366,7 @@ std::string UploadedInputs::read(const std::string& run, const std::string& path
     host_path = to_host_path(found->second.mounts, path);
   }
   lock.unlock();
-  if (!host_path.starts_with(run_folder(run) + "/")) {
+  if (!resolves_into(run_folder(run), host_path)) {
     return "";
   }
   const system::Descriptor file(::open(host_path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));

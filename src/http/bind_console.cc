@@ -94,7 +94,6 @@ void send_file(const StaticFile* file, std::string_view cache_control, const Req
   response.headers.emplace_back("Cache-Control", cache_control);
   response.headers.emplace_back("ETag", file->etag);
   response.headers.emplace_back("Vary", "Accept-Encoding");
-  response.headers.emplace_back("X-Content-Type-Options", "nosniff");
   response.headers.emplace_back("Referrer-Policy", "no-referrer");
   response.headers.emplace_back("Content-Security-Policy", kContentSecurityPolicy);
   if (request.header("If-None-Match").value_or("").contains(file->etag)) {

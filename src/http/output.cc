@@ -71,6 +71,8 @@ void Connection::append_head(const Response& response, bool keep_alive, BodyFram
     }
   }
   append_header("Connection", keep_alive ? "keep-alive" : "close", head);
+  // Without these, a page of another site could load a stored value as a script or an image.
+  head += "X-Content-Type-Options: nosniff\r\nCross-Origin-Resource-Policy: same-origin\r\n";
   for (const auto& [name, value] : response.headers) {
     append_header(name, value, head);
   }

@@ -108,6 +108,7 @@ class HttpsServer : public ::testing::Test {
     asio::write(stream, asio::buffer(request), error);
     std::string answer;
     asio::read(stream, asio::dynamic_buffer(answer), error);
+    EXPECT_TRUE(answer.empty() || error == asio::error::eof) << "no close_notify: " << error;
     return answer.empty() ? "read: " + error.message() : answer;
   }
 

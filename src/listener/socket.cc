@@ -81,8 +81,6 @@ Socket::Transfer Socket::send(std::span<const asio::const_buffer> pieces) {
   return sent;
 }
 
-// This only shuts down the TCP stream. A TLS close_notify could block, and clients do not need it
-// to detect truncation, because the messages carry their lengths.
 void Socket::shutdown_write() { (void)::shutdown(descriptor_, SHUT_WR); }
 
 size_t socket_unacked_bytes(int descriptor) {
@@ -115,11 +113,18 @@ class TlsSocket final : public Socket {
  public:
   TlsSocket(int socket_fd, std::shared_ptr<asio::ssl::context> context)
       : Socket(socket_fd), context_(std::move(context)) {}
-  ~TlsSocket() override { ::SSL_free(tls_); }
+  ~TlsSocket() override {
+    send_close_notify();
+    ::SSL_free(tls_);
+  }
 
   [[nodiscard]] Transfer handshake() override;
   [[nodiscard]] Transfer receive(asio::mutable_buffer buffer) override;
   [[nodiscard]] Transfer send(std::span<const asio::const_buffer> pieces) override;
+  void shutdown_write() override {
+    send_close_notify();
+    Socket::shutdown_write();
+  }
   [[nodiscard]] bool can_receive() const override {
     if (input_awaits_output_) {
       return can_send();
@@ -133,6 +138,7 @@ class TlsSocket final : public Socket {
   static int write_ciphertext(BIO* bio, const char* data, size_t length, size_t* size);
   [[nodiscard]] IoError begin_handshake();
   void record_input_result(int result);
+  void send_close_notify();
 
   const std::shared_ptr<asio::ssl::context> context_;
   // This is null until the peer has begun a handshake, so that a silent peer needs little memory.
@@ -219,6 +225,16 @@ Socket::Transfer TlsSocket::send(std::span<const asio::const_buffer> pieces) {
     case SSL_ERROR_WANT_READ:
     case SSL_ERROR_WANT_WRITE: return {.is_blocked = true};
     default: return {.error = asio::error::connection_aborted};
+  }
+}
+
+// Strict clients report an error if the connection ends without this alert. It is attempted only
+// once, so a client whose receive buffer is full cannot delay the close.
+void TlsSocket::send_close_notify() {
+  if (tls_ != nullptr && ::SSL_is_init_finished(tls_) == 1 &&
+      (::SSL_get_shutdown(tls_) & SSL_SENT_SHUTDOWN) == 0) {
+    (void)::SSL_shutdown(tls_);
+    ::ERR_clear_error();
   }
 }
 

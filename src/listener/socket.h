@@ -39,7 +39,7 @@ class Socket {
   // Sends a prefix of the pieces. If a TLS socket blocks, the next call must pass the same pieces.
   // REQUIRES: the first piece is not empty.
   [[nodiscard]] virtual Transfer send(std::span<const boost::asio::const_buffer> pieces);
-  void shutdown_write();
+  virtual void shutdown_write();
 
   // While one of these is false, only an event can change it.
   [[nodiscard]] virtual bool can_receive() const { return is_readable_; }

@@ -282,7 +282,7 @@ ExitCode kv_export(CommandContext& context) {
   }
   const bool to_file = !arguments.words.empty() && arguments.words[0] != "-";
   Result<system::AtomicFileWriter> file =
-      to_file ? system::AtomicFileWriter::open(arguments.words[0])
+      to_file ? system::AtomicFileWriter::open(arguments.words[0], {.mode = 0600})
               : Result<system::AtomicFileWriter>(system::AtomicFileWriter());
   if (!file.ok()) {
     return context.fail(file.status());
