@@ -277,34 +277,47 @@ void Connection::handle_without_auth(const std::shared_ptr<SocketExchange>& exch
 }
 
 // A destructive request is written to the audit log before it leaves this node, because it may take
-// effect even if this node never learns the outcome. A denial is logged with its response instead.
+// effect even if this node never learns the outcome. If it is already rejected, or its sender has
+// no right to destroy anything, it is logged with its response instead.
 void Connection::run_and_audit(Server::SharedState& shared,
                                const std::shared_ptr<SocketExchange>& exchange) {
   const Request& request = exchange->request();
-  if (request.caller == nullptr || !exchange->route()->doc.is_destructive) {
+  if (request.caller == nullptr || !exchange->route()->doc.is_destructive ||
+      !request.caller->may_destroy_or_configure()) {
     return shared.run_handler(exchange);
   }
   const std::string action = destructive_audit_action(request);
   shared.run_handler(exchange);
-  if (!exchange->was_forbidden()) {
+  if (!exchange->was_rejected()) {
     shared.options.authenticator->audit(request.caller->name(), request.peer, action, "requested");
   }
 }
 
 void Connection::audit_response(const SocketExchange& exchange, int status) {
   const Request& request = exchange.request();
-  const bool may_have_run = status < 300 || status == info_of(Code::kUnknownOutcome).http_status;
+  const bool may_have_run = listener::may_have_run(status);
   if (deletes_data(exchange) && may_have_run && shared_->options.on_deletion) {
     shared_->options.on_deletion(request.caller.get(), request.peer, deletion_of(exchange));
   }
-  const bool is_denied = status == 401 || status == 403;
-  if (shared_->options.authenticator == nullptr || !(is_denied || changes_cluster(exchange))) {
+  listener::Authenticator* const authenticator = shared_->options.authenticator;
+  if (authenticator == nullptr) {
     return;
   }
   const CallerRef& caller = request.caller;
-  shared_->options.authenticator->audit(caller == nullptr ? "" : caller->name(), request.peer,
-                                        audit_action(name_of(request.method), request.target),
-                                        std::to_string(status));
+  const RouteDoc* const route =
+      caller != nullptr && exchange.route() != nullptr ? &exchange.route()->doc : nullptr;
+  const bool is_destructive = route != nullptr && route->is_destructive;
+  // Export and import use a destructive route, but need no right to its destructive commands.
+  const bool is_harmless_copy = is_destructive && !caller->may_destroy_or_configure();
+  if (status == 401 || status == 403 || changes_cluster(exchange) ||
+      (is_destructive && !may_have_run)) {
+    authenticator->audit(caller == nullptr ? "" : caller->name(), request.peer,
+                         audit_action(name_of(request.method), request.target),
+                         std::to_string(status));
+  } else if (status < 300 && route != nullptr && (route->serves_backup || is_harmless_copy)) {
+    authenticator->audit(caller->name(), request.peer,
+                         audit_action(name_of(request.method), route->pattern), "served");
+  }
 }
 
 }  // namespace quorate::http

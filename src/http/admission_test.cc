@@ -117,6 +117,19 @@ TEST_F(HttpRevocation, a_request_that_is_admitted_several_times_is_audited_once)
   EXPECT_EQ(gate_.notes, "POST /wipe requested\n");
 }
 
+TEST_F(HttpAdmission, an_invalid_destructive_request_is_not_audited_as_requested) {
+  router_.add({.method = Method::kPost, .pattern = "/wipe", .is_destructive = true},
+              [](const Request&, Responder responder) {
+                responder.send(error_response(Status(Code::kInvalidArgument, "no")));
+              });
+  options_.authenticator = &gate_;
+  Client client(start());
+  client.send("POST /wipe HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n\r\n");
+  EXPECT_TRUE(client.read_until("\r\n").starts_with("HTTP/1.1 400 "));
+  stop();
+  EXPECT_EQ(gate_.notes, "POST /wipe 400\n");
+}
+
 TEST_F(HttpAdmission, an_admin_can_read_but_not_write_while_the_audit_log_is_unavailable) {
   for (const Method method : {Method::kGet, Method::kPost}) {
     router_.add({.method = method, .pattern = "/nodes", .access = RouteAccess::kAdmin},

@@ -82,6 +82,8 @@ struct RouteDoc {
   // True for a route that a running backup or restore calls constantly. The audit log omits these
   // calls.
   bool skips_audit = false;
+  // True for a route through which a backup reads the data. The audit log records who uses it.
+  bool serves_backup = false;
   // True for a route that returns stored data without a request to its group.
   bool exports_data = false;
   verb::Audience audience = verb::Audience::kUsers;

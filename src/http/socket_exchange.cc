@@ -3,6 +3,7 @@
 
 #include "base/limits.h"
 #include "http/encoding.h"
+#include "listener/authenticator.h"
 
 namespace quorate::http {
 namespace {
@@ -155,7 +156,7 @@ void SocketExchange::send(Response response) {
     return;
   }
   has_responded_ = true;
-  was_forbidden_ = response.status == 403;
+  was_rejected_ = !listener::may_have_run(response.status);
   if (const std::shared_ptr<Connection> connection = connection_.lock()) {
     connection->send_response(*this, std::move(response));
   }

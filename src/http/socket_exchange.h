@@ -38,8 +38,8 @@ class SocketExchange final : public Exchange, public std::enable_shared_from_thi
   [[nodiscard]] Instant start_time() const { return started_at_; }
   // True if the request waits on purpose, for example for a lock.
   [[nodiscard]] bool is_blocking() const { return is_blocking_; }
-  // True if the response had the status 403.
-  [[nodiscard]] bool was_forbidden() const { return was_forbidden_; }
+  // True if the response has been sent, and says that the request has not run.
+  [[nodiscard]] bool was_rejected() const { return was_rejected_; }
   [[nodiscard]] bool keep_alive() const { return message_.keep_alive(); }
   [[nodiscard]] bool is_http_1_0() const { return message_.version() < 11; }
 
@@ -54,7 +54,7 @@ class SocketExchange final : public Exchange, public std::enable_shared_from_thi
   Router::Route* route_ = nullptr;
   bool has_responded_ = false;
   bool is_blocking_ = false;
-  bool was_forbidden_ = false;
+  bool was_rejected_ = false;
 };
 
 }  // namespace quorate::http

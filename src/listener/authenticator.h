@@ -45,6 +45,12 @@ struct Deletion {
 using OnDeletion =
     std::function<void(const Caller* caller, std::string_view peer, const Deletion& deletion)>;
 
+// False if a response with this HTTP status proves that the request has changed nothing.
+[[nodiscard]] inline bool may_have_run(int http_status) {
+  return http_status < 300 || http_status == info_of(Code::kUnknownOutcome).http_status ||
+         http_status == info_of(Code::kInternal).http_status;
+}
+
 class Authenticator {
  public:
   using AuthCallback = UniqueFunction<void(Result<CallerRef>)>;
@@ -71,7 +77,11 @@ class Authenticator {
   // Returns an error if this node must not change the cluster's configuration at present, for
   // example because it cannot write its audit log.
   [[nodiscard]] virtual Status check_config_change_allowed() const { return {}; }
-  // Adds an administrative action to the audit log, whether it has succeeded or not.
+  // Adds a request to the audit log. `outcome` is an HTTP status or one of these words:
+  //   requested   it is about to run, and this node may never learn the result
+  //   done        it has succeeded
+  //   served      it has succeeded, and is repeated so often that one line a minute must do
+  //   refused     it has not run
   virtual void audit(std::string_view caller, std::string_view peer, std::string_view action,
                      std::string_view outcome) = 0;
 };

@@ -191,6 +191,15 @@ void LoginState::audit(std::string_view action, std::string_view outcome) const 
   }
 }
 
+bool LoginState::audit_request(std::string_view action, std::optional<Code> outcome) const {
+  const bool may_run = listener::may_have_run(info_of(outcome.value_or(Code::kOk)).http_status) &&
+                       (caller_ == nullptr || caller_->may_destroy_or_configure());
+  if (outcome != Code::kPermissionDenied) {  // a denial is logged with its error reply
+    audit(action, may_run ? "requested" : "refused");
+  }
+  return may_run;
+}
+
 void LoginState::report_deletion(const listener::Deletion& deletion) const {
   if (backend_.on_deletion) {
     backend_.on_deletion(caller(), connection_.peer(), deletion);

@@ -641,7 +641,8 @@ void Pipeline::on_failure(const Status& status) {
   report_failure(backend_, login_, {group_, deadline_ - kLeaderTimeout}, status);
   // The script may have called a command such as FLUSHALL, but the response that would say so is
   // lost. So write an audit log entry to be safe.
-  if (status.code() == Code::kUnknownOutcome && runs_lua(in_flight_batch_.commands)) {
+  if (status.code() == Code::kUnknownOutcome && runs_lua(in_flight_batch_.commands) &&
+      login_.has_rights(rights::kWrite | rights::kDangerous, "")) {
     login_.audit(str_format("a script in {} with an unknown outcome", login_.keyspace_name()),
                  "requested");
   }

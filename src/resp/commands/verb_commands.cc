@@ -88,13 +88,16 @@ void write_answer(const ReplyTarget& target, const VerbInfo& verb,
 
 // Writes administrative and destructive commands to the audit log. The line is written before the
 // command leaves this node, because its outcome may never become known.
-void audit_verb(Client& client, const VerbCommand& command, Arguments arguments) {
+void audit_verb(Client& client, const VerbCommand& command, Arguments arguments,
+                std::optional<Code> outcome) {
   if (!command.verb->is_administrative() && !command.verb->is_destructive()) {
     return;
   }
   const std::string_view object =
       arguments.size() > 1 ? arguments[1].substr(0, limits::kNameBytesMax) : "";
-  client.audit(command.name + " " + std::string(object), "requested");
+  if (!client.login().audit_request(command.name + " " + std::string(object), outcome)) {
+    return;
+  }
   if (const std::string_view name = command.verb->verb.name;
       name == "drop" || name == "purge" || name == "delete_range") {
     client.login().report_deletion({.action = command.name + " " + percent_encode(object),
@@ -152,9 +155,7 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
                  }
                  write_answer(target, verb, response);
                });
-  if (*outcome != Code::kPermissionDenied) {  // a denial is logged with its error reply
-    audit_verb(client, command, arguments);
-  }
+  audit_verb(client, command, arguments, *outcome);
   if (verb.may_wait && !outcome->has_value()) {
     client.begin_wait([&api, call_id, target] {
       api.cancel(call_id);

@@ -207,6 +207,9 @@ void AuditLog::record(const AuditEvent& event) {
     --denial_tokens_;
     return denials_.append(event);
   }
+  if (event.outcome == "served" && !is_first_in_minute(event, second / 60)) {
+    return;
+  }
   AuditEvent logged = event;
   std::string summary;
   const auto key_of = [](const AuditEvent& audit_event) {
@@ -243,6 +246,14 @@ bool AuditLog::take_request_token(std::string_view caller, int64_t second) {
   return true;
 }
 
+bool AuditLog::is_first_in_minute(const AuditEvent& event, int64_t minute) {
+  if (std::exchange(served_minute_, minute) != minute) {
+    served_.clear();
+  }
+  const std::string_view host = event.peer.substr(0, event.peer.rfind(':'));
+  return served_.insert({sanitize(event.caller), sanitize(host), sanitize(event.action)}).second;
+}
+
 void AuditLog::log_counts() {
   for (const auto& [fields, count] : std::exchange(repeats_, {})) {
     if (count > 0) {
@@ -269,46 +280,69 @@ void AuditLog::end_sync(const Status& status) {
 
 // ---- one chain of files -------------------------------------------------------------------------
 
+// An open file or directory. A sync job shares it, because a rotation may replace it meanwhile.
+class AuditChain::File {
+ public:
+  explicit File(std::string path, int flags = O_RDWR | O_CREAT | O_APPEND)
+      : path_(std::move(path)), descriptor_(::open(path_.c_str(), flags | O_CLOEXEC, 0600)) {}
+  ~File() {
+    if (descriptor_ >= 0) {
+      ::close(descriptor_);
+    }
+  }
+  File(const File&) = delete;
+  File& operator=(const File&) = delete;
+
+  [[nodiscard]] int descriptor() const { return descriptor_; }  // negative if it cannot be opened
+  [[nodiscard]] Status sync() const {
+    if (descriptor_ < 0 || ::fdatasync(descriptor_) != 0) {
+      return file_error(path_);
+    }
+    return Status::success();
+  }
+
+ private:
+  const std::string path_;
+  const int descriptor_;
+};
+
 AuditChain::AuditChain(const env::Clock& clock, Options options)
     : clock_(clock),
       options_(std::move(options)),
       file_bytes_max_(std::min(options_.bytes_max / kFilesPerChain, kAuditFileBytesMax)) {}
 
-AuditChain::~AuditChain() {
-  if (file_ >= 0) {
-    ::close(file_);
-  }
-}
-
 std::string AuditChain::path_of(std::string_view suffix) const {
   return (options_.directory + "/").append(options_.name).append(suffix).append(kRotatedFileSuffix);
 }
 
+// After a crash right after a rotation, the newest file has no line yet, and a power cut may even
+// have left a partial line in the one before. The chain continues from the last complete line.
 Status AuditChain::open() {
-  const std::string path = path_of("");
-  file_ = ::open(path.c_str(), O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-  Result<AuditTail> tail = read_tail(file_, path);
-  RETURN_IF_ERROR(tail);
-  if (::ftruncate(file_, static_cast<off_t>(tail->bytes)) != 0) {
-    return file_error(path);
+  const std::string current_path = path_of("");
+  file_ = std::make_shared<File>(current_path);
+  if (file_->descriptor() < 0) {
+    return file_error(current_path);
   }
-  file_bytes_ = tail->bytes;
-  // After a crash right after a rotation, the chain continues from the newest rotated file.
-  if (const std::vector<std::string> files = audit_files(options_.directory, options_.name);
-      tail->number == 0 && files.size() > 1) {
-    tail = read_tail(files[files.size() - 2]);
+  const std::vector<std::string> paths = audit_files(options_.directory, options_.name);
+  for (auto path = paths.rbegin(); path != paths.rend() && next_line_ == 1; ++path) {
+    const Result<AuditTail> tail = read_tail(*path);
     RETURN_IF_ERROR(tail);
+    if (tail->bytes < audit_file_bytes(*path) &&
+        ::truncate(path->c_str(), static_cast<off_t>(tail->bytes)) != 0) {
+      return file_error(*path);
+    }
+    next_line_ = tail->number + 1;
+    chain_hash_ = tail->chain_hash;
   }
-  next_line_ = tail->number + 1;
-  chain_hash_ = tail->chain_hash;
-  remove_old_files();
+  file_bytes_ = audit_file_bytes(current_path);
+  retire_old_files();
   return Status::success();
 }
 
 void AuditChain::append(const AuditEvent& event) {
   write_line(event);
   while (std::exchange(has_rotated_, false)) {
-    remove_old_files();
+    retire_old_files();
   }
 }
 
@@ -327,11 +361,11 @@ void AuditChain::write_line(const AuditEvent& event) {
   if (file_bytes_ > 0 && file_bytes_ + line.size() > file_bytes_max_) {
     rotate();
   }
-  if (::write(file_, line.data(), line.size()) != static_cast<ssize_t>(line.size())) {
+  if (::write(file_->descriptor(), line.data(), line.size()) != static_cast<ssize_t>(line.size())) {
     failed_ = true;
     // Remove what was written of the line. An incomplete line would break the hash chain for all
     // later ones.
-    (void)!::ftruncate(file_, static_cast<off_t>(file_bytes_));
+    (void)!::ftruncate(file_->descriptor(), static_cast<off_t>(file_bytes_));
     ++dropped_;
     return;
   }
@@ -339,40 +373,41 @@ void AuditChain::write_line(const AuditEvent& event) {
   file_bytes_ += line.size();
   ++next_line_;
   chain_hash_ = std::move(chain_hash);
-  unsynced_ = true;
+  if (!std::ranges::contains(unsynced_files_, file_)) {
+    unsynced_files_.push_back(file_);
+  }
 }
 
 void AuditChain::rotate() {
-  make_durable();
   const std::string path = path_of("");
   const std::string rotated_path = path_of(str_format("-{}", next_line_ - 1));
   if (::rename(path.c_str(), rotated_path.c_str()) != 0) {
     return;  // keep writing to the old file
   }
-  const int file = ::open(path.c_str(), O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-  if (file < 0) {
+  auto file = std::make_shared<File>(path);
+  if (file->descriptor() < 0) {
     (void)::rename(rotated_path.c_str(), path.c_str());
     return;
   }
-  ::close(file_);
-  file_ = file;
+  file_ = std::move(file);
   file_bytes_ = 0;
-  has_rotated_ = true;
-  sync_directory();  // otherwise a power cut could remove the new file with all its lines
+  has_rotated_ = has_new_file_ = true;
 }
 
-// Makes room for a full new file. The line that records a removal is durable before the file goes,
-// so the remaining files can be verified after any crash. A file whose last line is damaged stays
-// for the operator to inspect, and so do the newer ones.
-void AuditChain::remove_old_files() {
+// Logs the removal of the oldest files, which the next sync job carries out. It makes room for two
+// files, so that the size limit also holds until then. A file whose last line is damaged stays for
+// the operator to inspect, and so do the newer ones.
+void AuditChain::retire_old_files() {
   std::vector<std::string> files = audit_files(options_.directory, options_.name);
-  std::erase(files, path_of(""));
+  std::erase_if(files, [this](const std::string& path) {
+    return path == path_of("") || std::ranges::contains(retired_paths_, path);
+  });
   rotated_bytes_ = 0;
   for (const std::string& path : files) {
     rotated_bytes_ += audit_file_bytes(path);
   }
   for (const std::string& path : files) {
-    if (rotated_bytes_ + file_bytes_max_ <= options_.bytes_max) {
+    if (rotated_bytes_ + 2 * file_bytes_max_ <= options_.bytes_max) {
       return;
     }
     const Result<AuditTail> tail = read_tail(path);
@@ -380,19 +415,12 @@ void AuditChain::remove_old_files() {
       return;
     }
     write_line({"", "", removal_action(tail->number), tail->chain_hash});
-    make_durable();
-    if (failed_ || ::unlink(path.c_str()) != 0) {
+    if (failed_) {
       return;
     }
-    sync_directory();
+    retired_paths_.push_back(path);
     rotated_bytes_ -= std::min(rotated_bytes_, tail->bytes);
   }
-}
-
-void AuditChain::sync_directory() {
-  const int directory = ::open(options_.directory.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-  failed_ = directory < 0 || ::fsync(directory) != 0 || failed_;
-  ::close(directory);
 }
 
 void AuditChain::log_dropped() {
@@ -404,27 +432,29 @@ void AuditChain::log_dropped() {
   }
 }
 
+// The job works from old to new, and removes a file only when the line that records its removal is
+// durable. The remaining files can thus be verified after a crash.
 AuditSyncJob AuditChain::begin_sync() {
-  if (!std::exchange(unsynced_, false)) {
-    return [] { return Status::success(); };
-  }
-  // The job gets its own descriptor, because a rotation may close ours meanwhile.
-  const int file = ::fcntl(file_, F_DUPFD_CLOEXEC, 0);
-  if (file < 0) {
-    make_durable();
-    return [] { return Status::success(); };
-  }
-  return [file, path = path_of("")] {
-    Status status = ::fdatasync(file) == 0 ? Status::success() : file_error(path);
-    ::close(file);
-    return status;
+  std::erase_if(retired_paths_,
+                [](const std::string& path) { return ::access(path.c_str(), F_OK) != 0; });
+  return [files = std::exchange(unsynced_files_, {}), retired_paths = retired_paths_,
+          has_new_file = std::exchange(has_new_file_, false),
+          directory = options_.directory]() -> Status {
+    const auto sync_directory = [&directory] { return File(directory, O_RDONLY).sync(); };
+    for (const std::shared_ptr<File>& file : files) {
+      RETURN_IF_ERROR(file->sync());
+    }
+    if (has_new_file) {
+      RETURN_IF_ERROR(sync_directory());
+    }
+    for (const std::string& path : retired_paths) {
+      if (::unlink(path.c_str()) != 0) {
+        break;
+      }
+      RETURN_IF_ERROR(sync_directory());
+    }
+    return Status::success();
   };
-}
-
-// This syncs even if no line is new, because a job from begin_sync() may not have run yet.
-void AuditChain::make_durable() {
-  failed_ = ::fdatasync(file_) != 0 || failed_;
-  unsynced_ = false;
 }
 
 // ---- verification -------------------------------------------------------------------------------

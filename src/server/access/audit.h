@@ -10,14 +10,16 @@
 // value elsewhere (GET /access/audit).
 //
 // A line is in the file when record() returns, and durable after the next sync, which the node
-// begins once a second. Denials are rate-limited, and the excess is only counted. Likewise,
-// identical events between two calls of log_counts() are logged once and then only counted.
+// begins once a second. Only that sync waits for the disk, also when a file is rotated. Denials are
+// rate-limited, and the excess is only counted. Likewise, identical events between two calls of
+// log_counts() are logged once and then only counted.
 #pragma once
 
 #include <array>
 #include <cstdint>
 #include <map>
 #include <memory>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -43,7 +45,8 @@ struct AuditEvent {
 inline constexpr std::string_view kAuditChanges = "audit";
 inline constexpr std::string_view kAuditDenials = "audit_rejected";
 
-// Syncs the lines that had been written when the job was created. It may run on any thread.
+// Syncs the lines that had been written when the job was created, and then removes old files. It
+// may run on any thread.
 using AuditSyncJob = UniqueFunction<Status()>;
 
 // One sequence of lines. They are appended to <name>.log, which is renamed to <name>-<number of its
@@ -57,7 +60,6 @@ class AuditChain {
     uint64_t bytes_max = 0;
   };
   AuditChain(const env::Clock& clock, Options options);
-  ~AuditChain();
   AuditChain(const AuditChain&) = delete;
   AuditChain& operator=(const AuditChain&) = delete;
 
@@ -75,24 +77,28 @@ class AuditChain {
   [[nodiscard]] bool failed() const { return failed_; }
 
  private:
+  class File;
+
   [[nodiscard]] std::string path_of(std::string_view suffix) const;
   void write_line(const AuditEvent& event);
-  void make_durable();
-  void sync_directory();
   void rotate();
-  void remove_old_files();
+  void retire_old_files();
 
   const env::Clock& clock_;
   const Options options_;
   const uint64_t file_bytes_max_;
-  int file_ = -1;
+  std::shared_ptr<File> file_;
+  // The files that have new lines since the last begin_sync(), oldest first.
+  std::vector<std::shared_ptr<File>> unsynced_files_;
+  // The files whose removal has been logged, oldest first. A sync job removes them.
+  std::vector<std::string> retired_paths_;
   uint64_t file_bytes_ = 0;
-  uint64_t rotated_bytes_ = 0;  // as of the last remove_old_files()
+  uint64_t rotated_bytes_ = 0;  // as of the last retire_old_files(), without the retired files
   uint64_t next_line_ = 1;
   std::string chain_hash_{kInitialChainHash};
   uint64_t dropped_ = 0;
-  bool has_rotated_ = false;  // since the last remove_old_files()
-  bool unsynced_ = false;
+  bool has_rotated_ = false;  // since the last retire_old_files()
+  bool has_new_file_ = true;  // the directory may have changed since the last begin_sync()
   bool failed_ = false;
 };
 
@@ -135,6 +141,7 @@ class AuditLog {
            uint64_t bytes_max);
 
   [[nodiscard]] bool take_request_token(std::string_view caller, int64_t second);
+  [[nodiscard]] bool is_first_in_minute(const AuditEvent& event, int64_t minute);
 
   const env::Clock& clock_;
   AuditChain changes_;
@@ -147,6 +154,9 @@ class AuditLog {
   // Counts how often each event has repeated since the last log_counts(). The key is the event's
   // caller, peer, action and outcome.
   std::map<std::array<std::string, 4>, uint64_t> repeats_;
+  // The caller, host and action of each event with the outcome "served" in `served_minute_`.
+  std::set<std::array<std::string, 3>> served_;
+  int64_t served_minute_ = 0;
 };
 
 // Returns the paths of the files of one chain in `directory`, oldest first.

@@ -162,6 +162,7 @@ TEST_F(AuditTest, denials_stay_within_their_share_and_do_not_push_out_a_change) 
       audit->record({rude, rude, rude, "401", true});
       ++clock.seconds;
       ASSERT_LE(all_text(kAuditDenials).size(), kBytesMax / 4);
+      audit->end_sync(audit->begin_sync()());
     }
     EXPECT_EQ(audit->bytes(), all_text(kAuditDenials).size() + text().size());
   }
@@ -195,6 +196,44 @@ TEST_F(AuditTest, only_the_node_can_remove_old_files_without_breaking_the_chain)
   EXPECT_FALSE(verify_audit(rest.substr(rest.find('\n') + 1)).ok());
   std::filesystem::remove(audit_files(directory_).front());
   EXPECT_FALSE(verify_audit(all_text(kAuditChanges)).ok());
+}
+
+TEST_F(AuditTest, an_old_file_is_removed_only_by_the_sync_job) {
+  const auto audit = open();
+  for (int i = 0; i < 1'000; ++i) {
+    audit->record({"ada", std::to_string(i), std::string(1'000, 'x'), "200"});
+  }
+  AuditSyncJob job = audit->begin_sync();
+  EXPECT_EQ(verify_audit(all_text(kAuditChanges))->first_line_number(), 1u);
+  EXPECT_TRUE(job().ok());
+  EXPECT_GT(verify_audit(all_text(kAuditChanges))->first_line_number(), 1u);
+  EXPECT_EQ(audit->bytes(), all_text(kAuditChanges).size());
+}
+
+TEST_F(AuditTest, a_half_written_line_in_a_rotated_file_is_dropped_at_open) {
+  fill();
+  store(text() + "{\"line\":4,\"at");
+  std::filesystem::rename(directory_ + "/audit.log", directory_ + "/audit-4.log");
+  open()->record({"ada", "", "again", "200"});
+  const auto report = verify_audit(all_text(kAuditChanges));
+  ASSERT_TRUE(report.ok()) << report.status().message();
+  EXPECT_EQ(report->last_line_number(), 4u);
+}
+
+TEST_F(AuditTest, a_backup_is_logged_once_per_user_host_and_minute) {
+  FastClock clock;
+  const std::unique_ptr<AuditLog> audit = AuditLog::open(clock, directory_, 7, kBytesMax).value();
+  const auto lines_after = [&audit](std::string_view user, std::string_view peer) {
+    audit->record({user, peer, "GET /cluster/backup/log", "served"});
+    audit->log_counts();
+    return audit->lines();
+  };
+  EXPECT_EQ(lines_after("ada", "10.0.0.1:1"), 1u);
+  EXPECT_EQ(lines_after("ada", "10.0.0.1:2"), 1u);
+  EXPECT_EQ(lines_after("ada", "10.0.0.2:1"), 2u);
+  EXPECT_EQ(lines_after("bob", "10.0.0.1:1"), 3u);
+  clock.seconds += 60;
+  EXPECT_EQ(lines_after("ada", "10.0.0.1:1"), 4u);
 }
 
 TEST_F(AuditTest, a_flood_of_refused_requests_does_not_keep_an_action_out_of_the_log) {

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "server/access/principal_admin.h"
 #include "server/access/secrets.h"
 #include "state/registry.h"
@@ -110,7 +111,9 @@ NodeAuthenticator::NodeAuthenticator(const Dependencies& deps, std::string_view 
 
 void NodeAuthenticator::audit(std::string_view caller, std::string_view peer,
                               std::string_view action, std::string_view outcome) {
-  const bool is_denied = outcome == "401" || outcome == "403" || outcome == "refused";
+  int status = 0;
+  const bool is_denied = outcome == "refused" ||
+                         (parse_whole_number(outcome, status) && !listener::may_have_run(status));
   deps_.audit.record({caller, peer, action, outcome, is_denied});
 }
 

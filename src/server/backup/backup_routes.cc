@@ -298,6 +298,10 @@ constexpr http::RouteDoc without_audit(http::RouteDoc doc,
   doc.body_example = body_example;
   return doc;
 }
+constexpr http::RouteDoc as_backup_source(http::RouteDoc doc) {
+  doc.serves_backup = true;
+  return without_audit(doc);
+}
 
 using http::Method;
 constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
@@ -309,20 +313,21 @@ constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
                   R"({"cluster":"7","partitions":1,"at_ms":1700000000000,"indexes":[9,4],)"
                   R"("unchecked":[]})"),
      get_position},
-    {without_audit(backup_route(
+    {as_backup_source(backup_route(
          Method::kPost, "/cluster/backup/open",
          "Take a snapshot of a group for a backup, and retain the snapshot and all later log "
          "entries. Repeat the request, passing the returned `node`, until `ready` is true. Until "
          "then, `bytes` is the progress of the snapshot that the node is writing.",
          kOpenParameters, R"({"ready":true,"node":1,"index":4,"bytes":120})")),
      read_backup<ReadKind::kOpen>},
-    {backup_route(Method::kGet, "/cluster/backup/snapshot", "Read a piece of an open snapshot.",
-                  kSnapshotParameters, ""),
+    {as_backup_source(backup_route(Method::kGet, "/cluster/backup/snapshot",
+                                   "Read a piece of an open snapshot.", kSnapshotParameters, "")),
      read_backup<ReadKind::kSnapshot>},
-    {backup_route(Method::kGet, "/cluster/backup/log",
-                  "Read some committed log entries of a group. precondition_failed means that the "
-                  "cluster no longer has them.",
-                  kLogParameters, ""),
+    {as_backup_source(backup_route(
+         Method::kGet, "/cluster/backup/log",
+         "Read some committed log entries of a group. precondition_failed means that the "
+         "cluster no longer has them.",
+         kLogParameters, "")),
      read_backup<ReadKind::kLog>},
     {backup_route(Method::kPost, "/cluster/backup/close",
                   "Release the snapshots that a node keeps for a backup.", kOpenParameters),

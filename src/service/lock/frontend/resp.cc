@@ -420,10 +420,10 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
   };
   const uint64_t wait_id = api.call(*verb, source, call_options(client), done);
   // Audit before the command leaves this node: the outcome of the call may never be known.
-  if (verb->is_administrative() && *outcome != Code::kPermissionDenied) {
-    client.audit("lock." + std::string(verb->verb.name) + " " +
-                     std::string(arguments[4].substr(0, limits::kNameBytesMax)),
-                 "requested");
+  if (verb->is_administrative()) {
+    client.login().audit_request(
+        str_format("lock.{} {}", verb->verb.name, arguments[4].substr(0, limits::kNameBytesMax)),
+        *outcome);
   }
   if (verb->verb.may_block && wait_id != 0 && !outcome->has_value()) {
     client.begin_wait([&locks, wait_id, target] {
