@@ -170,7 +170,27 @@ void write_stack_trace() {
   _Unwind_Backtrace(visit, &trace);
 }
 
-void write_crash_report(int number) {
+// The unwinder cannot start at an address without code. After a call through a damaged function
+// pointer, this moves the saved registers back to the caller.
+void undo_invalid_call(const siginfo_t& info, [[maybe_unused]] mcontext_t& registers) {
+  if (info.si_signo != SIGSEGV || info.si_code <= 0) {
+    return;  // it is no fault of this thread
+  }
+  [[maybe_unused]] const auto address = reinterpret_cast<uintptr_t>(info.si_addr);
+#if defined(__x86_64__)
+  if (static_cast<uintptr_t>(registers.gregs[REG_RIP]) == address) {
+    registers.gregs[REG_RIP] = *reinterpret_cast<greg_t*>(registers.gregs[REG_RSP]) - 1;
+    registers.gregs[REG_RSP] += 8;
+  }
+#elif defined(__aarch64__)
+  if (registers.pc == address) {
+    registers.pc = registers.regs[30] - 4;
+  }
+#endif
+}
+
+void write_crash_report(const siginfo_t& info, ucontext_t& context) {
+  const int number = info.si_signo;
   sigevent event = {};
   event.sigev_notify = SIGEV_SIGNAL;
   event.sigev_signo = number;
@@ -185,12 +205,13 @@ void write_crash_report(int number) {
   if (crash_hooks.describe != nullptr) {
     crash_hooks.describe();
   }
+  undo_invalid_call(info, context.uc_mcontext);
   write_stack_trace();
 }
 
 // This handler runs again if the report crashes or times out, or if another thread crashes too. In
 // each case, the process ends by the first signal.
-void handle_fatal_signal(int number) {
+void handle_fatal_signal(int number, siginfo_t* info, void* context) {
   static thread_local bool is_handling = false;
   int none = 0;
   const bool is_first = first_fatal_signal.compare_exchange_strong(none, number);
@@ -199,7 +220,7 @@ void handle_fatal_signal(int number) {
       crash_hooks.save_state();
     }
     if (is_first) {
-      write_crash_report(number);
+      write_crash_report(*info, *static_cast<ucontext_t*>(context));
     } else {
       ::sleep(kReportSecondsMax);
     }
@@ -271,8 +292,8 @@ void install_crash_report() {
     prepare_thread_for_crash(memory);
   }
   struct sigaction action = {};
-  action.sa_flags = SA_ONSTACK | SA_NODEFER;
-  action.sa_handler = handle_fatal_signal;
+  action.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_NODEFER;
+  action.sa_sigaction = handle_fatal_signal;
   for (const int number : kFatalSignals) {
     ::sigaction(number, &action, &previous_actions[static_cast<size_t>(number)]);
   }

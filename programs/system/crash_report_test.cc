@@ -34,6 +34,11 @@ void install_in_child() {
   return frame[2];
 }
 
+[[gnu::noinline]] int call_invalid_address() {
+  int (*volatile function)() = reinterpret_cast<int (*)()>(16);
+  return function() + 1;
+}
+
 void overflow_in_thread_that_blocks_signals() {
   sigset_t all_signals;
   sigfillset(&all_signals);
@@ -54,6 +59,11 @@ TEST(crash_report, a_stack_overflow_is_reported_in_any_thread) {
               "signal=SIGSEGV.*#63 [^\n]*recurse_forever[^\n]*\n$");
   EXPECT_EXIT((install_in_child(), overflow_in_thread_that_blocks_signals()),
               KilledBySignal(SIGSEGV), "signal=SIGSEGV.*recurse_forever");
+}
+
+TEST(crash_report, a_call_through_a_damaged_pointer_reports_the_caller) {
+  EXPECT_EXIT((install_in_child(), std::exit(call_invalid_address())), KilledBySignal(SIGSEGV),
+              "#0 [^\n]*call_invalid_address");
 }
 
 TEST(crash_report, a_crash_during_the_report_does_not_change_the_signal) {
