@@ -10,4 +10,3 @@ quorate_layer(clients/cpp THROWS
   TEST_DEPENDS clients/embedded)
 add_subdirectory(cpp/examples)
 quorate_layer(clients/http COLD THROWS DEPENDS verb LIBRARIES boost)
-quorate_layer(clients/include/quorate)

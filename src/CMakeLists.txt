@@ -74,4 +74,6 @@ quorate_layer(verb PURE DEPENDS state)
 add_subdirectory(verb)
 quorate_layer(state PURE)
 quorate_layer(raft PURE)
-quorate_layer(base PURE)
+quorate_layer(base PURE DEPENDS clients/include/quorate)
+# The public headers define Status and Duration, which all layers use.
+quorate_layer(clients/include/quorate)

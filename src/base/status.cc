@@ -53,7 +53,7 @@ constexpr std::array<ErrorReasonInfo, 16> kReasons = {{
      "the key holds a value of another type"},
     {Reason::kNotUnique, "not_unique", Code::kAlreadyExists,
      "another key has this value, and the index is unique"},
-    {Reason::kShortOfMemory, "out_of_memory", Code::kResourceExhausted,
+    {Reason::kOutOfMemory, "out_of_memory", Code::kResourceExhausted,
      "a node is short of memory, so writes that need more are refused"},
     {Reason::kOverloaded, "overloaded", Code::kResourceExhausted,
      "the group is overloaded with writes; try again"},
@@ -71,7 +71,7 @@ constexpr std::array<ErrorReasonInfo, 16> kReasons = {{
      "the client could not connect to a node"},
     {Reason::kOutOfDescriptors, "out_of_descriptors", Code::kResourceExhausted,
      "the node has run out of file descriptors"},
-    {Reason::kShortOfDisk, "disk_full", Code::kResourceExhausted,
+    {Reason::kDiskFull, "disk_full", Code::kResourceExhausted,
      "a node is short of disk space, so writes that add data are refused"},
 }};
 
@@ -122,6 +122,13 @@ Status::Status(Code code, const char* message)
 
 Status::Status(Reason reason)
     : code_(info_of(reason).code), reason_(reason), message_(info_of(reason).message) {}
+
+RetrySafety Status::retry_safety() const { return info_of(code_).retry; }
+
+void Status::abort_without_value() const {
+  assert_failed("a Result has a value", __FILE__, __LINE__,
+                ok() ? "a Result needs a value or a failure" : message_.c_str());
+}
 
 Status Status::with_message(std::string message) const {
   return {code_, std::move(message), reason_};

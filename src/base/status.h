@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Status and Result: the return types of every function that may fail. Exceptions must not
-// propagate out of the source folder that throws them.
+// The tables and macros for Status and Result (quorate/status.h), which are the return types of
+// every function that may fail. Exceptions must not propagate out of the source folder that throws
+// them.
 //
 // There are three kinds of failure: a command error (deterministic and replicated), an environment
 // error (disk, network or time; the node retries or reports it), and a broken invariant (ASSERT).
@@ -9,67 +10,16 @@
 #pragma once
 
 #include <cstdint>
-#include <new>
 #include <optional>
 #include <span>
 #include <string>
 #include <string_view>
-#include <type_traits>
 #include <utility>
 
 #include "base/assert.h"
+#include "quorate/status.h"
 
 namespace quorate {
-
-// These values are sent over the network. Add new ones at the end, and never change existing ones.
-enum class Code : uint8_t {
-  kOk = 0,
-  kNotFound = 1,
-  kAlreadyExists = 2,
-  kPreconditionFailed = 3,
-  kInvalidArgument = 4,
-  kTooLarge = 5,
-  kResourceExhausted = 6,
-  kNotLeader = 7,
-  kUnavailable = 8,
-  kTimeout = 9,
-  kUnknownOutcome = 10,
-  kDeadlock = 11,
-  kLeaseLost = 12,
-  kUnauthenticated = 13,
-  kPermissionDenied = 14,
-  kCorrupted = 15,
-  kInternal = 16,
-  kQuotaExceeded = 17,
-};
-
-// The specific cause of an error, for programs that need more detail than the Code. Programs must
-// not parse the error message: its text may change, and the response to a retry may lack the
-// original text. These values are sent over the network, so new ones must be added at the end.
-enum class Reason : uint8_t {
-  kNone = 0,
-  kNoSuchKey = 1,
-  kKeyspaceDropped = 2,
-  kWrongType = 3,
-  kNotUnique = 4,
-  kShortOfMemory = 5,
-  kOverloaded = 6,
-  kSettingsChanged = 7,
-  kOutsideDedupWindow = 8,
-  kLockNotFree = 9,
-  kWaitCancelled = 10,
-  kOwnerEnded = 11,
-  kNoCredentials = 12,
-  kCannotConnect = 13,
-  kOutOfDescriptors = 14,
-  kShortOfDisk = 15,
-};
-
-enum class RetrySafety : uint8_t {
-  kNo,                  // the same request will get the same answer
-  kSafe,                // nothing happened; try again, after a pause
-  kWithIdempotencyKey,  // it may have happened: retry only with the same idempotency key
-};
 
 struct StatusCodeInfo {
   Code code;
@@ -96,100 +46,6 @@ struct ErrorReasonInfo {
 // Returns kNone for an unknown name: a newer node may know more reasons than its client.
 [[nodiscard]] Reason reason_from_name(std::string_view name);
 [[nodiscard]] std::string_view name_of(RetrySafety retry);
-
-class [[nodiscard]] Status {
- public:
-  Status() = default;
-  Status(Code code, std::string message, Reason reason = Reason::kNone)
-      : code_(code), reason_(reason), message_(std::move(message)) {}
-  // This constructor is not inline, because the code that builds the std::string would be repeated
-  // at thousands of call sites.
-  Status(Code code, const char* message);
-  explicit Status(Reason reason);
-  [[nodiscard]] static Status success() { return {}; }
-
-  [[nodiscard]] bool ok() const { return code_ == Code::kOk; }
-  [[nodiscard]] Code code() const { return code_; }
-  [[nodiscard]] Reason reason() const { return reason_; }
-  [[nodiscard]] const std::string& message() const { return message_; }
-  // Returns a copy with the same code and reason, but a different message.
-  [[nodiscard]] Status with_message(std::string message) const;
-  [[nodiscard]] std::string to_string() const;
-  bool operator==(const Status&) const = default;
-
- private:
-  Code code_ = Code::kOk;
-  Reason reason_ = Reason::kNone;
-  std::string message_;
-};
-
-// Holds either a value or an error Status, never both.
-//
-// The value is in a union, and exists if and only if the status is ok. A std::optional would do the
-// same, but takes several times as long to compile, and the server has hundreds of result types.
-template <class T>
-class [[nodiscard]] Result {
- public:
-  Result(T value) : value_(std::move(value)) {}         // NOLINT: implicit on purpose
-  Result(Status status) : status_(std::move(status)) {  // NOLINT: implicit on purpose
-    ASSERT(!status_.ok(), "a Result needs a value or a failure");
-  }
-  Result(const Result& other)
-    requires std::is_copy_constructible_v<T>
-      : status_(other.status_) {
-    if (ok()) {
-      new (&value_) T(other.value_);
-    }
-  }
-  Result(Result&& other) noexcept : status_(std::move(other.status_)) {
-    if (ok()) {
-      new (&value_) T(std::move(other.value_));
-    }
-  }
-  Result& operator=(Result other) noexcept {
-    if (ok()) {
-      value_.~T();
-    }
-    status_ = std::move(other.status_);
-    if (ok()) {
-      new (&value_) T(std::move(other.value_));
-    }
-    return *this;
-  }
-  ~Result() {
-    if (ok()) {
-      value_.~T();
-    }
-  }
-
-  [[nodiscard]] bool ok() const { return status_.ok(); }
-  [[nodiscard]] const Status& status() const& { return status_; }
-  [[nodiscard]] Status status() && { return status_; }  // a reference would dangle
-  [[nodiscard]] T& value() & {
-    ASSERT(ok(), status_.message().c_str());
-    return value_;
-  }
-  [[nodiscard]] const T& value() const& {
-    ASSERT(ok(), status_.message().c_str());
-    return value_;
-  }
-  [[nodiscard]] T&& value() && {
-    ASSERT(ok(), status_.message().c_str());
-    return std::move(value_);
-  }
-  T* operator->() { return &value(); }
-  const T* operator->() const { return &value(); }
-  T& operator*() & { return value(); }
-  const T& operator*() const& { return value(); }
-  T&& operator*() && { return std::move(value()); }
-  operator Status() const { return status_; }  // NOLINT: lets a caller pass the error on
-
- private:
-  union {
-    T value_;
-  };
-  Status status_;
-};
 
 // For RETURN_IF_ERROR. The copy is not inline, so that the macro's thousands of uses stay small.
 [[nodiscard, gnu::cold]] Status copy_error(const Status& error);

@@ -9,34 +9,9 @@
 #include <cstdint>
 #include <string>
 
+#include "quorate/duration.h"
+
 namespace quorate {
-
-class Duration {
- public:
-  constexpr Duration() = default;
-  [[nodiscard]] static constexpr Duration nanos(int64_t n) { return Duration(n); }
-  [[nodiscard]] static constexpr Duration micros(int64_t n) { return Duration(n * 1'000); }
-  [[nodiscard]] static constexpr Duration millis(int64_t n) { return Duration(n * 1'000'000); }
-  [[nodiscard]] static constexpr Duration seconds(int64_t n) { return Duration(n * 1'000'000'000); }
-
-  [[nodiscard]] constexpr int64_t nanos() const { return nanos_; }
-  [[nodiscard]] constexpr int64_t micros() const { return nanos_ / 1'000; }
-  [[nodiscard]] constexpr int64_t millis() const { return nanos_ / 1'000'000; }
-  constexpr auto operator<=>(const Duration&) const = default;
-
-  friend constexpr Duration operator+(Duration a, Duration b) {
-    return Duration(a.nanos_ + b.nanos_);
-  }
-  friend constexpr Duration operator-(Duration a, Duration b) {
-    return Duration(a.nanos_ - b.nanos_);
-  }
-  friend constexpr Duration operator*(Duration a, int64_t n) { return Duration(a.nanos_ * n); }
-  friend constexpr Duration operator/(Duration a, int64_t n) { return Duration(a.nanos_ / n); }
-
- private:
-  constexpr explicit Duration(int64_t n) : nanos_(n) {}
-  int64_t nanos_ = 0;
-};
 
 class Instant {
  public:

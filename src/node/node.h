@@ -100,10 +100,10 @@ class Node final : public state::Proposer,
   }
   [[nodiscard]] Status memory_shortage_error(state::ServiceId service) const override {
     if (short_of_disk_[static_cast<size_t>(service)]) {
-      return Status(Reason::kShortOfDisk);
+      return Status(Reason::kDiskFull);
     }
     const Status& error = shortage_errors_[static_cast<size_t>(service)];
-    return error.ok() ? Status(Reason::kShortOfMemory) : error;
+    return error.ok() ? Status(Reason::kOutOfMemory) : error;
   }
   [[nodiscard]] bool has_memory_reserve() const override {
     return has_memory_reserve_ && short_of_disk_.none();

@@ -309,9 +309,9 @@ std::string error_text(const Status& status) {
   switch (status.reason()) {
       // Clients recognize these errors by Redis's own texts.
     case Reason::kWrongType: return std::string(kWrongType);
-    case Reason::kShortOfMemory:
+    case Reason::kOutOfMemory:
       return "OOM command not allowed when used memory > 'maxmemory'. Cause: " + status.message();
-    case Reason::kShortOfDisk: return "OOM command not allowed: " + status.message();
+    case Reason::kDiskFull: return "OOM command not allowed: " + status.message();
     default: break;
   }
   std::string text = std::string(info_of(status.code()).resp_prefix) + " " + status.message();

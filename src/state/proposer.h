@@ -161,7 +161,7 @@ class Proposer {
   [[nodiscard]] virtual bool is_short_of_memory(ServiceId) const { return false; }
   // The error for such a command. Its message names the cause if the node knows it.
   [[nodiscard]] virtual Status memory_shortage_error(ServiceId) const {
-    return Status(Reason::kShortOfMemory);
+    return Status(Reason::kOutOfMemory);
   }
   // A node may exceed its memory limit by a reserve, for commands such as LMOVE that add a little
   // data but are needed to drain queues. Returns true if some of that reserve is left.

@@ -82,7 +82,7 @@ void FenceTotals::count_record(std::string_view table_key, int64_t sign) {
 
 Status FenceTotals::shortage_error(uint64_t used_bytes, std::string_view setting) const {
   constexpr uint64_t kLargeShareDivisor = 4;
-  const Status error(Reason::kShortOfMemory);
+  const Status error(Reason::kOutOfMemory);
   if (count == 0 || bytes < used_bytes / kLargeShareDivisor) {
     return error;
   }

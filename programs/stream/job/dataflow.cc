@@ -319,7 +319,7 @@ Status Dataflow::explain_out_of_memory(const Status& status) const {
       node = &active_query.plan->nodes[static_cast<size_t>(largest - bytes.begin())];
     }
   }
-  if (query == nullptr || status.reason() != Reason::kShortOfMemory) {
+  if (query == nullptr || status.reason() != Reason::kOutOfMemory) {
     return status;
   }
   return query->with_location(status.with_message(

@@ -37,7 +37,7 @@ using BatchProducer = std::function<Status(const BatchVisitor& visit)>;
 
 // Returns the error for a job that has exceeded its memory limit.
 [[nodiscard]] inline Status out_of_memory_error() {
-  return Status(Reason::kShortOfMemory).with_message("the job needs more memory than its limit");
+  return Status(Reason::kOutOfMemory).with_message("the job needs more memory than its limit");
 }
 
 // Selects what a snapshot contains: the full state, the changes since the previous snapshot, or

@@ -32,7 +32,7 @@ constexpr Duration kRetryPauseMax = Duration::millis(50);
 constexpr Duration kClockCheckTimeout = Duration::seconds(5);
 
 bool is_short_of_space(const Status& status) {
-  return status.reason() == Reason::kShortOfMemory || status.reason() == Reason::kShortOfDisk;
+  return status.reason() == Reason::kOutOfMemory || status.reason() == Reason::kDiskFull;
 }
 
 // True if the client may not write any key of its keyspace.

@@ -357,7 +357,7 @@ void MemoryMonitor::update_shortage_errors() const {
   }
   Status producer_error;
   if (refuses_producers_) {
-    producer_error = Status(Reason::kShortOfMemory).with_message(kProducersRefused);
+    producer_error = Status(Reason::kOutOfMemory).with_message(kProducersRefused);
   }
   deps_.node.set_producer_error(std::move(producer_error));
 }
