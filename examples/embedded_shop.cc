@@ -9,6 +9,8 @@
 #include <string>
 #include <utility>
 
+using namespace std::chrono_literals;
+
 using quorate::Duration;
 
 namespace {
@@ -26,8 +28,8 @@ T value_or_exit(quorate::Result<T> result, const std::string& what) {
   return std::move(*result);
 }
 
-constexpr Duration kSessionTtl = Duration::seconds(1'800);
-constexpr quorate::RateLimit kLimit = {.burst = 2, .tokens = 1, .period = Duration::seconds(3'600)};
+constexpr Duration kSessionTtl = 1'800s;
+constexpr quorate::RateLimit kLimit = {.burst = 2, .tokens = 1, .period = 3'600s};
 
 // Handles one request to a web shop.
 std::string checkout(quorate::Database& database, const std::string& session) {
@@ -50,7 +52,7 @@ std::string checkout(quorate::Database& database, const std::string& session) {
 int main(int count, char** arguments) {
   const std::string directory = count > 1 ? arguments[1] : "example-data";
   const auto database = value_or_exit(quorate::Database::open({.directory = directory}), "open");
-  check(database->wait_ready(Duration::seconds(60)).ok(), "the node becomes ready");
+  check(database->wait_ready(60s).ok(), "the node becomes ready");
   const int64_t number = value_or_exit(database->increment("sessions"), "number the session");
   const std::string session = "session:" + std::to_string(number);
   const auto expect = [&](const char* expected) {
@@ -65,7 +67,7 @@ int main(int count, char** arguments) {
   value_or_exit(database->put("flag:new-checkout", "on"), "turn the flag on");
   expect("new checkout for ada");
   expect("too many requests");
-  value_or_exit(database->remove(session), "log out");
+  value_or_exit(database->delete_key(session), "log out");
   expect("please log in");
   return 0;
 }

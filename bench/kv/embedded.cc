@@ -23,8 +23,9 @@ namespace quorate::bench {
 namespace {
 
 constexpr Duration kSessionTtl = Duration::seconds(1'800);
-constexpr GetOptions kEventualGet = {.level = ReadLevel::kEventual};
-constexpr GetOptions kBoundedGet = {.level = ReadLevel::kBounded, .bound = Duration::millis(100)};
+constexpr GetOptions kEventualGet = {.consistency = ReadConsistency::kEventual};
+constexpr GetOptions kBoundedGet = {.consistency = ReadConsistency::kBounded,
+                                    .bound = Duration::millis(100)};
 constexpr size_t kRateKeys = 100'000;
 // A new cluster balances its leaders within this time.
 constexpr std::chrono::seconds kLeaderBalancingTime(5);
@@ -126,7 +127,7 @@ class EmbeddedBench {
     add_latency("put", [&](Key key) { return leader().put(key, kEmbeddedValue).ok(); });
     add_latency("get", [&](Key key) { return has_stored_value(leader().get(key)); });
     add_latency("touch", [&](Key key) { return unwrap_or_exit(leader().touch(key, kSessionTtl)); });
-    add_latency("delete", [&](Key key) { return unwrap_or_exit(leader().remove(key)); });
+    add_latency("delete", [&](Key key) { return unwrap_or_exit(leader().delete_key(key)); });
   }
 
   void measure_applications() {
@@ -170,7 +171,7 @@ class EmbeddedBench {
 
   // A plain get at a follower, in a keyspace with local reads.
   void measure_local_reads() {
-    unwrap_or_exit(leader().change_keyspace("default", {.local_reads = true}));
+    unwrap_or_exit(leader().configure_keyspace("default", {.local_reads = true}));
     store_keys(key_count_);
     const BlockingCall get = [&](Key key) { return has_stored_value(follower().get(key)); };
     for (size_t number = 0; number < key_count_; ++number) {
@@ -202,7 +203,7 @@ class EmbeddedBench {
 
   // Returns when all replicas have the keys.
   void store_keys(size_t count) {
-    Database::Pairs pairs;
+    Pairs pairs;
     for (size_t number = 0; number < count; ++number) {
       pairs.emplace_back(numbered_key(number), kEmbeddedValue);
       if (pairs.size() == 500 || number + 1 == count) {
@@ -210,7 +211,7 @@ class EmbeddedBench {
       }
     }
     for (const auto& node : nodes_) {
-      unwrap_or_exit(node->get("leader", {.level = ReadLevel::kFollower}));
+      unwrap_or_exit(node->get("leader", {.consistency = ReadConsistency::kFollower}));
     }
   }
 
@@ -236,7 +237,7 @@ class EmbeddedBench {
       add_latency(prefix + "_" + name, read, load_time_ / 5);
     };
     add("get", [&](Key key) { return has_stored_value(node.get(key)); });
-    add("future", [&](Key key) { return has_stored_value(node.get_future(key).get()); });
+    add("future", [&](Key key) { return has_stored_value(node.get_future(key).wait()); });
     add("eventual", [&](Key key) { return has_stored_value(node.get(key, kEventualGet)); });
     add("bounded", [&](Key key) { return has_stored_value(node.get(key, kBoundedGet)); });
     for (size_t number = 0; number < key_count_; ++number) {
@@ -329,7 +330,7 @@ class EmbeddedBench {
       if (batch == 1) {
         return leader().put_async(numbered_key(prng() % kRateKeys), value, {}, done);
       }
-      Database::Pairs pairs(batch);
+      Pairs pairs(batch);
       std::ranges::generate(pairs,
                             [&] { return std::pair(numbered_key(prng() % kRateKeys), value); });
       leader().put_many_async(std::move(pairs), {}, done);

@@ -56,9 +56,9 @@ class ClientQueueLoad {
   }
 
  private:
-  Task<> produce(Queue queue, double seconds) {
+  Task<bool> produce(Queue queue, double seconds) {
     do {
-      const Result<uint64_t> id = co_await queue.send(body_);
+      const Result<uint64_t> id = co_await queue.produce(body_);
       if (!id.ok()) {
         co_return false;
       }
@@ -67,12 +67,12 @@ class ClientQueueLoad {
     co_return true;
   }
   // Runs until the client is closed.
-  Task<> consume(Queue queue) {
+  Task<bool> consume(Queue queue) {
     Queue::Messages batch;
-    const ReceiveOptions receive_options = {
+    const ConsumeOptions consume_options = {
         .limit = kBatchSize, .wait = Duration::seconds(1), .ack = &batch};
     while (true) {
-      Result<Queue::Messages> received = co_await queue.receive(receive_options);
+      Result<Queue::Messages> received = co_await queue.consume(consume_options);
       if (!received.ok()) {
         co_return false;
       }

@@ -61,7 +61,7 @@ RequestRef make_batch_request(ClientCore& core, RequestBatch batch) {
   merged->deadline = first->deadline;
   merged->is_merged = true;
   merged->word_count = batch.words;
-  set_command({first->batch_prefix.begin(), first->batch_prefix.end()}, nullptr,
+  set_command({first->batch_prefix.begin(), first->batch_prefix.end()}, std::nullopt,
               core.next_idempotency_key(), *merged);
   for (const RequestRef& part : batch.parts) {
     merged->bytes += part->batch_part;

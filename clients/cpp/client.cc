@@ -12,25 +12,7 @@ using wire::invalid_call;
 using wire::RequestWithResult;
 using wire::send_read;
 using wire::send_write;
-using wire::unexpected_reply;
 using wire::Words;
-
-Result<std::optional<std::string>> as_value(Reply reply) {
-  if (reply.kind == Reply::Kind::kText) {
-    return std::optional<std::string>(std::move(reply.text));
-  }
-  if (reply.kind == Reply::Kind::kNull) {
-    return std::optional<std::string>();
-  }
-  return unexpected_reply(reply);
-}
-
-Result<bool> as_success(Reply reply) {
-  if (reply.kind != Reply::Kind::kText && reply.kind != Reply::Kind::kNull) {
-    return unexpected_reply(reply);
-  }
-  return reply.kind == Reply::Kind::kText;
-}
 
 Result<Reply> as_reply(Reply reply) { return reply; }
 
@@ -53,55 +35,30 @@ std::vector<std::string> Client::nodes() const {
   return nodes;
 }
 
-Pending<std::optional<std::string>> Client::get(std::string_view key, const GetOptions& options) {
-  return send_read(*core_, {"GET", key}, key, options, as_value);
+Pending<bool> Client::touch(std::string_view key, Duration ttl, const WriteOptions& options) {
+  const std::string millis = std::to_string(wire::round_up_to_millis(ttl).millis());
+  return send_write<bool>(*core_, {"PEXPIRE", key, millis}, {key}, options, as_number<bool>);
 }
 
-Pending<bool> Client::set(std::string_view key, std::string_view value, const SetOptions& options) {
-  Words words = {"SET", key, value};
-  const std::string ttl = std::to_string(options.ttl.millis());
-  if (options.ttl != Duration()) {
-    words.insert(words.end(), {"PX", ttl});
-  }
-  if (options.keep_ttl) {
-    words.emplace_back("KEEPTTL");
-  }
-  if (options.if_absent) {
-    words.emplace_back("NX");
-  }
-  if (options.if_present) {
-    words.emplace_back("XX");
-  }
-  return send_write(*core_, words, {key, options.fence}, as_success);
-}
-
-Pending<bool> Client::remove(std::string_view key, const Fence* fence) {
-  return send_write(*core_, {"DEL", key}, {key, fence}, as_number<bool>);
-}
-
-Pending<bool> Client::touch(std::string_view key, Duration ttl) {
-  return send_write(*core_, {"PEXPIRE", key, std::to_string(ttl.millis())}, {key, nullptr},
-                    as_number<bool>);
-}
-
-Pending<int64_t> Client::increment(std::string_view key, int64_t delta, const Fence* fence) {
-  return send_write(*core_, {"INCRBY", key, std::to_string(delta)}, {key, fence},
-                    as_number<int64_t>);
+Pending<int64_t> Client::increment(std::string_view key, int64_t by, const WriteOptions& options) {
+  return send_write<int64_t>(*core_, {"INCRBY", key, std::to_string(by)}, {key}, options,
+                             as_number<int64_t>);
 }
 
 Pending<Reply> Client::read(const std::vector<std::string>& words, size_t key_index) {
   if (key_index >= words.size()) {
-    return invalid_call<Reply>("'key_at' must be a valid index into 'words'");
+    return invalid_call<Reply>("'key_index' must be a valid index into 'words'");
   }
   return send_read(*core_, Words(words.begin(), words.end()), words[key_index], {}, as_reply);
 }
 
 Pending<Reply> Client::write(const std::vector<std::string>& words, size_t key_index,
-                             const Fence* fence) {
+                             const WriteOptions& options) {
   if (key_index >= words.size()) {
-    return invalid_call<Reply>("'key_at' must be a valid index into 'words'");
+    return invalid_call<Reply>("'key_index' must be a valid index into 'words'");
   }
-  return send_write(*core_, Words(words.begin(), words.end()), {words[key_index], fence}, as_reply);
+  return send_write<Reply>(*core_, Words(words.begin(), words.end()), {words[key_index]}, options,
+                           as_reply);
 }
 
 Pending<Reply> Client::command(const std::vector<std::string>& words) {

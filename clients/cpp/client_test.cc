@@ -24,6 +24,8 @@ namespace {
 namespace asio = boost::asio;
 using asio::ip::tcp;
 
+constexpr char kPutReply[] = "*2\r\n+version\r\n:1\r\n";
+
 // A fake node that reads commands one by one and calls a function to get each response. If the
 // response is empty, the node closes the connection instead.
 class FakeNode {
@@ -142,30 +144,28 @@ TEST(wire_client, a_request_whose_response_was_lost_is_retried_with_the_same_id_
 }
 
 TEST(wire_client, a_fencing_token_is_sent_before_the_request_id_and_its_rejection_is_returned) {
-  FakeNode node(in_order({"+OK\r\n", "-PRECONDITION fenced off: ...\r\n"}));
+  FakeNode node(in_order({kPutReply, "-PRECONDITION fenced off: ...\r\n"}));
   const auto client = client_of(node);
-  SetOptions options;
   const Fence fence{"report", 33, 2};
-  options.fence = &fence;
-  EXPECT_TRUE(client->set("k", "v", options).wait().ok());
-  EXPECT_EQ(client->remove("k", &fence).wait().status().code(), Code::kPreconditionFailed);
+  EXPECT_TRUE(client->put("k", "v", {.fence = fence}).wait().ok());
+  EXPECT_EQ(client->delete_key("k", {.fence = fence}).wait().status().code(),
+            Code::kPreconditionFailed);
   const auto heard = node.heard();
   ASSERT_EQ(heard.size(), 2u);
   const std::vector<std::string> words(heard[0].begin(), heard[0].begin() + 6);
   EXPECT_EQ(words, (std::vector<std::string>{"FENCE", "report", "33", "DOMAIN", "2", "ONCE"}));
-  EXPECT_EQ(heard[1][7], "DEL");
+  EXPECT_EQ(heard[1][7], "KV.DEL");
 }
 
 TEST(wire_client, a_request_is_retried_after_a_temporary_error) {
-  FakeNode node(in_order({"-CLUSTERDOWN no leader\r\n", "-UNKNOWN who knows\r\n", "+OK\r\n"}));
+  FakeNode node(in_order({"-CLUSTERDOWN no leader\r\n", "-UNKNOWN who knows\r\n", kPutReply}));
   const auto client = client_of(node);
-  const Result<bool> set = client->set("k", "v").wait();
-  EXPECT_TRUE(set.ok() && *set) << set.status().to_string();
+  EXPECT_EQ(client->put("k", "v").wait().status(), Status());
 }
 
 TEST(wire_client, a_forgotten_request_is_not_retried) {
-  FakeNode node(in_order({"-UNKNOWN too old [forgotten]\r\n", "+OK\r\n"}));
-  EXPECT_EQ(client_of(node)->set("k", "v").wait().status().reason(), Reason::kOutsideDedupWindow);
+  FakeNode node(in_order({"-UNKNOWN too old [forgotten]\r\n", kPutReply}));
+  EXPECT_EQ(client_of(node)->put("k", "v").wait().status().reason(), Reason::kOutsideDedupWindow);
 }
 
 TEST(wire_client, a_command_error_is_returned_without_a_retry) {
@@ -178,14 +178,22 @@ TEST(wire_client, a_command_error_is_returned_without_a_retry) {
 TEST(wire_client, a_timeout_is_an_unknown_outcome_for_a_sent_write_but_not_for_a_read) {
   FakeNode node(in_order({""}));
   const auto client = client_of(node, {.timeout = Duration::seconds(1)});
-  EXPECT_EQ(client->set("k", "v").wait().status().code(), Code::kUnknownOutcome);
+  EXPECT_EQ(client->put("k", "v").wait().status().code(), Code::kUnknownOutcome);
   EXPECT_EQ(client->get("k").wait().status().code(), Code::kUnavailable);
 }
 
 TEST(wire_client, an_outcome_stays_unknown_even_if_later_retries_are_refused) {
   FakeNode node(in_order({"", "-CLUSTERDOWN no leader\r\n"}));
   const auto client = client_of(node, {.timeout = Duration::seconds(1)});
-  EXPECT_EQ(client->set("k", "v").wait().status().code(), Code::kUnknownOutcome);
+  EXPECT_EQ(client->put("k", "v").wait().status().code(), Code::kUnknownOutcome);
+}
+
+TEST(wire_client,
+     an_outcome_stays_unknown_if_a_retry_is_refused_for_lack_of_memory_or_permissions) {
+  for (const char* const refusal : {"-OOM full\r\n", "-NOPERM no\r\n"}) {
+    FakeNode node(in_order({"", refusal}));
+    EXPECT_EQ(client_of(node)->put("k", "v").wait().status().code(), Code::kUnknownOutcome);
+  }
 }
 
 // The pauses double from 10 ms, so the seventh attempt cannot start before 630 ms. It would have at
@@ -194,10 +202,10 @@ TEST(wire_client, a_refused_write_is_not_retried_just_before_its_deadline) {
   FakeNode node(in_order({"-CLUSTERDOWN no leader\r\n"}));
   const auto client = client_of(node, {.timeout = Duration::millis(790)});
   const auto began = std::chrono::steady_clock::now();
-  const Result<bool> set = client->set("k", "v").wait();
+  const Result<WriteResult> put = client->put("k", "v").wait();
   // If the machine stalls, even an earlier attempt can time out.
   if (std::chrono::steady_clock::now() - began < std::chrono::milliseconds(700)) {
-    EXPECT_EQ(set.status().code(), Code::kUnavailable);
+    EXPECT_EQ(put.status().code(), Code::kUnavailable);
   }
   EXPECT_LE(node.heard().size(), 6u);
 }
@@ -210,7 +218,7 @@ TEST(wire_client, a_write_fails_as_unavailable_if_no_node_is_reachable) {
   }
   const auto client =
       Client::connect({.nodes = {address}, .timeout = Duration::millis(300)}).value();
-  EXPECT_EQ(client->set("k", "v").wait().status().code(), Code::kUnavailable);
+  EXPECT_EQ(client->put("k", "v").wait().status().code(), Code::kUnavailable);
 }
 
 TEST(wire_client, a_raw_command_is_not_resent_after_its_response_was_lost) {
@@ -227,12 +235,12 @@ TEST(wire_client, the_client_fails_over_from_an_unresponsive_node) {
   });
   FakeNode other(in_order({"$1\r\nv\r\n"}));
   const auto client = Client::connect({.nodes = {silent.address(), other.address()},
-                                       .silence_max = Duration::millis(100)})
+                                       .read_timeout = Duration::millis(100)})
                           .value();
   for (int i = 0; i < 4; ++i) {
-    const auto value = client->get("k").wait();
+    const auto value = client->read({"GET", "k"}).wait();
     ASSERT_TRUE(value.ok()) << value.status().to_string();
-    EXPECT_EQ(**value, "v");
+    EXPECT_EQ(value->text, "v");
   }
 }
 
@@ -249,22 +257,30 @@ TEST(wire_client, a_server_that_does_not_speak_resp_counts_as_unavailable) {
 }
 
 TEST(wire_client, invalid_options_are_refused) {
+  EXPECT_EQ(Client::connect({.keyspace = ""}).status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(Client::connect({.tls_authority = ""}).status().code(), Code::kInvalidArgument);
   EXPECT_EQ(Client::connect({.nodes = {}}).status().code(), Code::kInvalidArgument);
   EXPECT_EQ(Client::connect({.nodes = {"nowhere"}}).status().code(), Code::kInvalidArgument);
-  EXPECT_EQ(Client::connect({.tls = true, .tls_authority = "/none"}).status().code(),
-            Code::kInvalidArgument);
+  EXPECT_EQ(Client::connect({.tls_authority = "/none"}).status().code(), Code::kInvalidArgument);
 }
 
-TEST(wire_client, closing_the_client_fails_its_pending_calls) {
+TEST(wire_client, closing_the_client_leaves_the_outcome_of_a_sent_write_unknown) {
+  std::promise<void> received;
   std::promise<void> over;
-  FakeNode node([waited = over.get_future().share()](const auto&) {
+  FakeNode node([&received, waited = over.get_future().share(), count = 0](const auto&) mutable {
+    if (++count == 1) {
+      received.set_value();
+    }
     waited.wait();
     return "+LATE\r\n";
   });
-  auto client = client_of(node);
-  Pending<bool> pending = client->set("k", "v");
+  auto client = client_of(node, {.timeout = std::chrono::hours(1)});
+  Pending<WriteResult> write = client->put("k", "v");
+  Pending<Entry> read = client->get("k");
+  received.get_future().wait();
   client.reset();
-  EXPECT_EQ(pending.wait().status().code(), Code::kUnavailable);
+  EXPECT_EQ(write.wait().status().code(), Code::kUnknownOutcome);
+  EXPECT_EQ(read.wait().status().code(), Code::kUnavailable);
   over.set_value();
 }
 
@@ -286,42 +302,56 @@ TEST(wire_client, a_coroutine_can_await_client_calls_and_other_coroutines) {
   FakeNode node(
       [count = 0](const auto&) mutable { return ":" + std::to_string(++count) + "\r\n"; });
   const auto client = client_of(node);
-  EXPECT_EQ(add_six(*client).wait(), 6);
+  EXPECT_EQ(*add_six(*client).wait(), 6);
   Pending<int64_t> first = add_three(*client).start();
   Pending<int64_t> second = add_three(*client).start();
   EXPECT_EQ(std::max(*first.wait(), *second.wait()), 12);
+}
+
+Task<> wait_after_co_await(Client& client, Status& status) {
+  while (!internal::is_event_loop_thread()) {
+    (void)co_await client.increment("n");
+  }
+  status = client.increment("n").wait().status();
+}
+
+TEST(wire_client, waiting_on_the_thread_of_the_client_fails_instead_of_blocking_it) {
+  FakeNode node(in_order({":1\r\n"}));
+  const auto client = client_of(node);
+  Status status;
+  EXPECT_EQ(wait_after_co_await(*client, status).wait(), Status());
+  EXPECT_EQ(status.code(), Code::kUnknownOutcome);
 }
 
 // ---- real nodes ---------------------------------------------------------------------------------
 
 TEST_F(ClusterTest, the_client_encodes_commands_and_decodes_their_replies) {
   const auto client = Client::connect({.nodes = {nodes_[1]}}).value();
-  EXPECT_TRUE(*client->set("k", "v", {.if_absent = true}).wait());
-  EXPECT_FALSE(*client->set("k", "other", {.if_absent = true}).wait());
-  EXPECT_FALSE(*client->set("none", "v", {.if_present = true}).wait());
-  EXPECT_EQ(**client->get("k").wait(), "v");
-  EXPECT_EQ(*client->get("none").wait(), std::nullopt);
+  EXPECT_TRUE(client->put("k", "v", {.if_absent = true}).wait().ok());
+  EXPECT_EQ(client->put("none", "v", {.if_present = true}).wait().status().code(), Code::kNotFound);
+  EXPECT_EQ(client->get("k").wait()->value, "v");
+  EXPECT_EQ(client->get("none").wait().status().code(), Code::kNotFound);
   EXPECT_TRUE(*client->touch("k", Duration::seconds(100)).wait());
   const Result<Reply> ttl = client->read({"PTTL", "k"}).wait();
   EXPECT_GT(ttl->integer, 90'000);
-  EXPECT_TRUE(*client->set("k", "w", {.keep_ttl = true}).wait());
+  EXPECT_TRUE(client->put("k", "w", {.keep_ttl = true}).wait().ok());
   EXPECT_GT(client->read({"PTTL", "k"}).wait()->integer, 90'000);
-  EXPECT_TRUE(*client->set("k", "w", {.ttl = Duration::millis(30)}).wait());
+  EXPECT_TRUE(client->put("k", "w", {.ttl = std::chrono::milliseconds(30)}).wait().ok());
   std::this_thread::sleep_for(std::chrono::milliseconds(60));
-  EXPECT_EQ(*client->get("k").wait(), std::nullopt);
-  EXPECT_FALSE(*client->remove("k").wait());
+  EXPECT_EQ(client->get("k").wait().status().code(), Code::kNotFound);
+  EXPECT_FALSE(*client->delete_key("k").wait());
   EXPECT_EQ(client->write({"APPEND", "log", "line"}).wait()->integer, 4);
   EXPECT_EQ(client->command({"PING"}).wait()->text, "PONG");
   EXPECT_EQ(client->read({"GET"}).wait().status().code(), Code::kInvalidArgument);
   EXPECT_EQ(client->write({"NOSUCH", "k"}).wait().status().code(), Code::kInvalidArgument);
-  std::vector<Pending<bool>> many;
+  std::vector<Pending<WriteResult>> many;
   for (int i = 0; i < 1000; ++i) {
-    many.push_back(client->set("many" + std::to_string(i), std::to_string(i)));
+    many.push_back(client->put("many" + std::to_string(i), std::to_string(i)));
   }
-  for (Pending<bool>& one : many) {
-    EXPECT_TRUE(*one.wait());
+  for (Pending<WriteResult>& one : many) {
+    EXPECT_TRUE(one.wait().ok());
   }
-  EXPECT_EQ(**client->get("many999").wait(), "999");
+  EXPECT_EQ(client->get("many999").wait()->value, "999");
 }
 
 TEST_F(ClusterTest, each_call_is_applied_once_while_nodes_restart) {
@@ -359,7 +389,7 @@ TEST_F(ClusterTest, each_call_is_applied_once_while_nodes_restart) {
   }
   int64_t stored = 0;
   for (int i = 0; i < 4; ++i) {
-    stored += std::stoll(**client->get("count" + std::to_string(i)).wait());
+    stored += std::stoll(client->get("count" + std::to_string(i)).wait()->value);
   }
   EXPECT_EQ(stored, counted);
 }

@@ -10,7 +10,7 @@ std::string_view name_of(Txn::Compare::Property property) {
   switch (property) {
     case Txn::Compare::Property::kVersion: return "VERSION";
     case Txn::Compare::Property::kCreated: return "CREATED";
-    case Txn::Compare::Property::kRevision: return "REVISION";
+    case Txn::Compare::Property::kModified: return "REVISION";
     case Txn::Compare::Property::kValue: return "VALUE";
   }
   return "VERSION";
@@ -28,23 +28,11 @@ std::string_view name_of(Txn::Compare::Relation relation) {
 
 }  // namespace
 
-void CommandBuilder::add_conditions(const ChangeOptions& options) {
-  add_if_set("NX", options.if_absent);
-  add_if_set("XX", options.if_present);
-  if (options.if_version != 0) {
-    add("IFVERSION", options.if_version);
-  }
-  if (options.if_revision != 0) {
-    add("IFREVISION", options.if_revision);
-  }
-  add_if_set("IFVALUE", options.if_value);
-}
-
 void CommandBuilder::add(const Txn& txn) {
   for (const Txn::Compare& compare : txn.compares) {
     add("IF", compare.key);
-    add(name_of(compare.what), name_of(compare.relation));
-    if (compare.what == Txn::Compare::Property::kValue) {
+    add(name_of(compare.property), name_of(compare.relation));
+    if (compare.property == Txn::Compare::Property::kValue) {
       add(compare.value);
     } else {
       add_number(compare.number);

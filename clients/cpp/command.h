@@ -9,6 +9,7 @@
 #include <string_view>
 #include <vector>
 
+#include "clients/cpp/options.h"
 #include "quorate/client.h"
 
 namespace quorate::wire {
@@ -28,14 +29,10 @@ class CommandBuilder {
     add(name);
     add_number(number);
   }
-  void add_if_set(std::string_view name, std::string_view text) {
-    if (!text.empty()) {
-      add(name, text);
-    }
-  }
-  void add_if_set(std::string_view name, const std::optional<std::string_view>& text) {
-    if (text.has_value()) {
-      add(name, *text);
+  template <class Value>
+  void add_if_set(std::string_view name, const std::optional<Value>& value) {
+    if (value.has_value()) {
+      add(name, *value);
     }
   }
   void add_if_set(std::string_view word, bool is_wanted) {
@@ -43,19 +40,25 @@ class CommandBuilder {
       add(word);
     }
   }
-  void add_ttl(Duration ttl) {
-    if (ttl != Duration()) {
-      add("PX", owned_words_.emplace_back(std::to_string(ttl.millis())));
+  void add_ttl(std::optional<Duration> ttl) {
+    if (ttl.has_value()) {
+      add("PX", static_cast<uint64_t>(round_up_to_millis(*ttl).millis()));
     }
   }
-  void add_conditions(const ChangeOptions& options);
+  template <class Options>
+  void add_conditions(const Options& options) {
+    add_if_set("XX", options.if_present);
+    add_if_set("IFVERSION", options.if_version);
+    add_if_set("IFREVISION", options.if_modified);
+    add_if_set("IFVALUE", options.if_value);
+  }
   // Adds the arguments of KV.TXN for this transaction.
   void add(const Txn& txn);
   template <class Options>
   void add_page_options(const Options& options) {
-    add_if_set("AFTER", options.after);
+    add_if_set("AFTER", options.resume);
     add("COUNT", options.limit);
-    add_if_set("REV", options.backwards);
+    add_if_set("REV", options.reverse);
     add_if_set("NOVALUE", options.keys_only);
   }
   [[nodiscard]] const std::vector<std::string_view>& words() const { return words_; }

@@ -10,6 +10,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "clients/cpp/batching.h"
+#include "clients/cpp/event_loop_thread.h"
 #include "clients/http/tls.h"
 
 namespace quorate::wire {
@@ -87,7 +88,7 @@ bool may_be_other_cluster(const Status& error) {
 // to select the keyspace.
 NodeConnection::Settings settings_of(const ClientOptions& options) {
   NodeConnection::Settings settings;
-  settings.read_timeout = client::nanos(options.silence_max);
+  settings.read_timeout = client::nanos(options.read_timeout);
   const auto add_handshake_command = [&settings](const std::vector<std::string_view>& words) {
     append_command(words, settings.handshake);
     ++settings.handshake_commands;
@@ -97,15 +98,38 @@ NodeConnection::Settings settings_of(const ClientOptions& options) {
   } else if (!options.user.empty()) {
     add_handshake_command({"AUTH", options.user, options.password});
   }
-  if (!options.keyspace.empty()) {
-    add_handshake_command({"KV.USE", options.keyspace});
+  if (options.keyspace) {
+    add_handshake_command({"KV.USE", *options.keyspace});
   }
   return settings;
+}
+
+Status check_client_options(const ClientOptions& options) {
+  return first_error({require_positive("timeout", options.timeout),
+                      require_positive("read_timeout", options.read_timeout),
+                      require_not_empty("keyspace", options.keyspace),
+                      require_not_empty("tls_authority", options.tls_authority),
+                      require_not_empty("tls_certificate", options.tls_certificate),
+                      require_not_empty("tls_key", options.tls_key)});
+}
+
+struct TlsFiles {
+  std::string tls_authority;
+  std::string tls_certificate;
+  std::string tls_key;
+};
+
+// Returns true if a node may give this error before it looks up the idempotency key. The error then
+// says nothing about the earlier attempts of the call.
+bool precedes_deduplication(Code code) {
+  return code == Code::kResourceExhausted || code == Code::kQuotaExceeded ||
+         code == Code::kUnauthenticated || code == Code::kPermissionDenied;
 }
 
 }  // namespace
 
 Result<std::unique_ptr<ClientCore>> ClientCore::open(const ClientOptions& options, bool is_sticky) {
+  RETURN_IF_ERROR(check_client_options(options));
   std::vector<Address> seeds;
   for (const std::string& node : options.nodes) {
     const std::optional<Address> address = parse_address(node);
@@ -118,8 +142,10 @@ Result<std::unique_ptr<ClientCore>> ClientCore::open(const ClientOptions& option
     return Status(Code::kInvalidArgument, "'nodes' must not be empty");
   }
   NodeConnection::Settings settings = settings_of(options);
-  if (options.tls) {
-    const auto tls = client::make_tls_context(options);
+  if (options.tls || options.tls_authority || options.tls_certificate || options.tls_key) {
+    const auto tls = client::make_tls_context(TlsFiles{options.tls_authority.value_or(""),
+                                                       options.tls_certificate.value_or(""),
+                                                       options.tls_key.value_or("")});
     RETURN_IF_ERROR(tls);
     settings.tls = *tls;
   }
@@ -135,11 +161,16 @@ ClientCore::ClientCore(const ClientOptions& options, Router router,
       router_(std::move(router)),
       slots_refresh_at_(router_.is_sticky() ? Time::max() : Time()),
       id_prefix_(random_id_prefix()),
-      thread_([this] { loop_.run(); }) {
+      thread_([this] {
+        mark_event_loop_thread();
+        loop_.run();
+      }) {
   asio::post(loop_, [this] { sweep(); });
 }
 
 ClientCore::~ClientCore() {
+  ASSERT(thread_.get_id() != std::this_thread::get_id(),
+         "a Client must not be destroyed on its own thread");
   asio::post(loop_, [this] {
     for (auto* const connections : {&connections_, &dedicated_connections_}) {
       for (const auto& connection : *connections) {
@@ -154,7 +185,7 @@ ClientCore::~ClientCore() {
     timer_.cancel();
     // Ending a call runs its callback, which may start another call. So loop until no calls remain.
     for (dispatch_submitted(); !in_flight_.empty(); dispatch_submitted()) {
-      complete_request(in_flight_.front(), Status(Code::kUnavailable, "the client is closed"));
+      abandon_request(in_flight_.front(), Code::kUnavailable, "the client is closed");
     }
     work_guard_.reset();
     loop_.stop();
@@ -168,7 +199,7 @@ int ClientCore::slot_for_prefix(std::string_view prefix) const {
   if (!prefix.empty()) {
     return slot_of(prefix);
   }
-  if (options_.keyspace.empty()) {
+  if (!options_.keyspace) {
     return -1;
   }
   return 0;
@@ -354,7 +385,7 @@ void ClientCore::resume(const RequestRef& request) {
 void ClientCore::cancel(const RequestRef& request) {
   asio::post(loop_, [this, request] {
     if (request->done) {
-      complete_request(request, Status(Code::kUnavailable, "the call was cancelled"));
+      abandon_request(request, Code::kUnavailable, "the call was cancelled");
     }
   });
 }
@@ -386,13 +417,17 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
   // not get our credentials. So discovery is enabled only if TLS verifies the server, or if we send
   // no credentials.
   if (reply.ok() && slots_refresh_at_ == Time::max() &&
-      (options_.tls || settings_.handshake_commands == 0)) {
+      (settings_.tls != nullptr || settings_.handshake_commands == 0)) {
     slots_refresh_at_ = now() + kFirstNodeRefreshDelay;
   }
   const bool is_foreign_node =
       router_.is_fallback(request->node) && may_be_other_cluster(reply.status());
   if (reply.ok() || !(is_foreign_node || is_retryable(*request, reply.status()))) {
     pool_connection(*request);
+    if (request->is_write && request->has_unknown_outcome &&
+        precedes_deduplication(reply.status().code())) {
+      return abandon_request(request, reply.status().code(), reply.status().message());
+    }
     return complete_request(request, std::move(reply));
   }
   const bool was_not_applied = reply.status().code() != Code::kUnknownOutcome;
@@ -441,11 +476,16 @@ void ClientCore::retry(const RequestRef& request, const Status& status) {
   const Time last_retry_at =
       request->deadline - (request->is_write && !is_outcome_unknown ? pause / 2 : pause.zero());
   if (request->retry_at >= last_retry_at) {
-    return complete_request(
-        request, Status(is_outcome_unknown ? Code::kUnknownOutcome : Code::kUnavailable,
-                        str_format("{}, after {} tries", status.message(), request->attempts)));
+    return abandon_request(request, Code::kUnavailable,
+                           str_format("{}, after {} tries", status.message(), request->attempts));
   }
   backing_off_.push_back(request);
+}
+
+void ClientCore::abandon_request(const RequestRef& request, Code code, std::string message) {
+  const bool is_outcome_unknown = request->is_write && request->may_have_executed;
+  complete_request(request,
+                   Status(is_outcome_unknown ? Code::kUnknownOutcome : code, std::move(message)));
 }
 
 void ClientCore::complete_request(const RequestRef& request, ParsedReply result) {
@@ -470,13 +510,10 @@ void ClientCore::sweep() {
   for (auto next = in_flight_.begin(); next != in_flight_.end();) {
     const RequestRef request = *next++;
     if (request->deadline <= time) {
-      const bool is_outcome_unknown = request->is_write && request->may_have_executed;
       // After a failed attempt, report kUnavailable as retry() does. The error code then does not
       // depend on whether the deadline passed during an attempt or between two attempts.
-      const Code fallback_code = request->attempts > 0 ? Code::kUnavailable : Code::kTimeout;
-      complete_request(request, Status(is_outcome_unknown ? Code::kUnknownOutcome : fallback_code,
-                                       str_format("no response in time, after {} tries",
-                                                  request->attempts + 1)));
+      abandon_request(request, request->attempts > 0 ? Code::kUnavailable : Code::kTimeout,
+                      str_format("no response in time, after {} tries", request->attempts + 1));
     } else if (request->block_time > kBlockingCallIdleTimeout && request->next_probe_at <= time) {
       probe(*request);
     }

@@ -25,6 +25,7 @@
 
 #include "base/hash.h"
 #include "clients/cpp/node_connection.h"
+#include "clients/cpp/options.h"
 #include "clients/cpp/router.h"
 #include "quorate/client.h"
 
@@ -69,6 +70,9 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   void send(const RequestRef& request);
   void retry(const RequestRef& request, const Status& status);
   void complete_request(const RequestRef& request, ParsedReply result);
+  // Ends a call that has no response. The error has the code `code`, unless the call is a write
+  // that may have been executed.
+  void abandon_request(const RequestRef& request, Code code, std::string message);
   [[nodiscard]] size_t node_for(const Request& request);
   [[nodiscard]] std::shared_ptr<NodeConnection> connect_to(
       size_t node, const NodeConnection::Settings& settings);
@@ -133,12 +137,12 @@ template <class T>
 // Encodes the command into the request. A fence adds the prefix "FENCE lock token DOMAIN n", and an
 // idempotency key (`id`) adds "ONCE id". A caller that will append more words must first set
 // `request.words` to their number.
-inline void set_command(const Words& words, const Fence* fence, std::string_view id,
+inline void set_command(const Words& words, const std::optional<Fence>& fence, std::string_view id,
                         Request& request) {
   std::string token;
   std::string domain;
   Words prefix;
-  if (fence != nullptr) {
+  if (fence.has_value()) {
     token = std::to_string(fence->token);
     domain = std::to_string(fence->domain);
     prefix = {"FENCE", fence->lock, token, "DOMAIN", domain};
@@ -154,6 +158,22 @@ inline void set_command(const Words& words, const Fence* fence, std::string_view
   append_words(words, request.bytes);
 }
 
+// Returns a Pending that has already failed. Nothing is sent.
+template <class T>
+Pending<T> failed_call(Status error) {
+  auto slot = std::make_shared<typename Pending<T>::Slot>();
+  slot->fill(std::move(error));
+  return Pending<T>(std::move(slot));
+}
+
+template <class T>
+Pending<T> invalid_call(std::string message) {
+  return failed_call<T>(Status(Code::kInvalidArgument, std::move(message)));
+}
+
+template <class T>
+using Decoder = typename Pending<T>::Outcome (*)(Reply);
+
 // A request, together with the state that delivers its result to the caller's Pending (a future).
 // `decode` converts the Redis reply to that result.
 template <class T>
@@ -161,13 +181,13 @@ struct RequestWithResult {
   RequestRef request = std::make_shared<Request>();
   std::shared_ptr<typename Pending<T>::Slot> slot = std::make_shared<typename Pending<T>::Slot>();
 
-  RequestWithResult(Result<T> (*decode)(Reply), Duration timeout) {
+  RequestWithResult(Decoder<T> decode, Duration timeout) {
     request->deadline = deadline_after(timeout);
     request->done = [slot = slot, decode](ParsedReply reply) {
       if (reply.ok()) {
         slot->fill(decode(std::move(*reply)));
       } else {
-        slot->fill(Result<T>(reply.status()));
+        slot->fill(reply.status());
       }
     };
   }
@@ -179,23 +199,25 @@ struct RequestWithResult {
 template <class T>
 Pending<T> send_read_to_slot(ClientCore& core, const Words& words, int slot,
                              const GetOptions& options, Result<T> (*decode)(Reply)) {
-  const RequestWithResult<T> call(decode,
-                                  options.timeout == Duration() ? core.timeout() : options.timeout);
+  if (Status status = check_options(options); !status.ok()) {
+    return failed_call<T>(std::move(status));
+  }
+  const RequestWithResult<T> call(decode, options.timeout.value_or(core.timeout()));
   const std::string bound = std::to_string(options.bound.millis());
   const bool reads_keys =
       words.front() == "GET" || words.front() == "PTTL" || words.front().starts_with("KV.");
   Words full_command;
-  switch (options.level) {
+  switch (options.consistency) {
     // Ask for a linearizable read explicitly. Otherwise a node that is configured with
     // `minority_reads` could return a stale value.
-    case ReadLevel::kLinearizable:
+    case ReadConsistency::kLinearizable:
       full_command = reads_keys ? Words{"READ", "LINEARIZABLE"} : Words();
       break;
-    case ReadLevel::kFollower: full_command = {"READ", "FOLLOWER"}; break;
-    case ReadLevel::kBounded: full_command = {"READ", "BOUNDED", bound}; break;
-    case ReadLevel::kEventual: full_command = {"READ", "EVENTUAL"}; break;
+    case ReadConsistency::kFollower: full_command = {"READ", "FOLLOWER"}; break;
+    case ReadConsistency::kBounded: full_command = {"READ", "BOUNDED", bound}; break;
+    case ReadConsistency::kEventual: full_command = {"READ", "EVENTUAL"}; break;
   }
-  call.request->slot = options.level == ReadLevel::kLinearizable ? slot : -1;
+  call.request->slot = options.consistency == ReadConsistency::kLinearizable ? slot : -1;
   full_command.append_range(words);
   append_command(full_command, call.request->bytes);
   core.submit(call.request);
@@ -208,29 +230,25 @@ Pending<T> send_read(ClientCore& core, const Words& words, std::string_view key,
   return send_read_to_slot(core, words, slot_of(key), options, decode);
 }
 
-// The key that determines which node receives a write, and the write's optional fencing token.
+// The key that determines which node receives a write.
 struct WriteTarget {
-  std::string_view key;  // empty: any node
-  const Fence* fence;
-  int first_slot = 0;  // kFirstQueueSlot if `key` is the name of a queue
+  std::string_view key = {};  // empty: any node
+  int first_slot = 0;         // kFirstQueueSlot if `key` is the name of a queue
 };
 
 template <class T>
 Pending<T> send_write(ClientCore& core, const Words& words, const WriteTarget& target,
-                      Result<T> (*decode)(Reply)) {
-  const RequestWithResult<T> call(decode, core.timeout());
+                      const WriteOptions& options, Decoder<T> decode) {
+  if (Status status = check_options(options); !status.ok()) {
+    return failed_call<T>(std::move(status));
+  }
+  const RequestWithResult<T> call(decode, options.timeout.value_or(core.timeout()));
   call.request->slot = target.key.empty() ? -1 : target.first_slot + slot_of(target.key);
-  set_command(words, target.fence, core.next_idempotency_key(), *call.request);
+  const std::string id =
+      options.idempotency_key ? *options.idempotency_key : core.next_idempotency_key();
+  set_command(words, options.fence, id, *call.request);
   core.submit(call.request);
   return call.pending();
-}
-
-// Returns a Pending that has already failed with invalid_argument. Nothing is sent.
-template <class T>
-Pending<T> invalid_call(std::string message) {
-  auto slot = std::make_shared<typename Pending<T>::Slot>();
-  slot->fill(Status(Code::kInvalidArgument, std::move(message)));
-  return Pending<T>(std::move(slot));
 }
 
 }  // namespace quorate::wire

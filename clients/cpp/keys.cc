@@ -15,6 +15,7 @@ using wire::send_read_to_slot;
 using wire::send_write;
 using wire::unexpected_reply;
 using wire::Words;
+using wire::write_options_of;
 
 // ---- replies ------------------------------------------------------------------------------------
 
@@ -71,10 +72,10 @@ Entry entry_of(const Reply& map) {
     entry.count = number_field(map, "count");
   }
   entry.version = number_field(map, "version");
-  entry.revision = number_field(map, "revision");
+  entry.modified = number_field(map, "revision");
   const Reply* const expires = reply_field(map, "expires");
   if (expires != nullptr && expires->integer >= 0) {
-    entry.expires = Stamp::from_millis(expires->integer);
+    entry.expires = Entry::Time(std::chrono::milliseconds(expires->integer));
   }
   const Reply* const staleness = reply_field(map, "staleness_ms");
   entry.staleness = staleness == nullptr ? Duration() : staleness_of(*staleness);
@@ -95,7 +96,7 @@ Result<Entry> as_entry(Reply reply) {
   return value_if_expected(is_map(reply), entry_of(reply), reply);
 }
 
-Result<bool> as_removed(Reply reply) {
+Result<bool> as_deleted(Reply reply) {
   return value_if_expected(is_map(reply), number_field(reply, "count") > 0, reply);
 }
 
@@ -138,7 +139,7 @@ Result<Page> as_page(Reply reply) {
     return unexpected_reply(reply);
   }
   Page page;
-  page.resume = std::move(reply.items[0].text);
+  page.resume = wire::decode_resume(reply.items[0].text);
   for (const Reply& item : reply.items[1].items) {
     page.items.push_back({text_field(item, "key"), entry_of(item)});
     page.items.back().entry.staleness = staleness_of(reply.items[2]);
@@ -176,8 +177,8 @@ std::string_view routing_key(const Txn& txn) {
 
 // ---- one key ------------------------------------------------------------------------------------
 
-Pending<bool> Client::persist(std::string_view key) {
-  return send_write(*core_, {"PERSIST", key}, {key, nullptr}, as_number<bool>);
+Pending<bool> Client::persist(std::string_view key, const WriteOptions& options) {
+  return send_write<bool>(*core_, {"PERSIST", key}, {key}, options, as_number<bool>);
 }
 
 Pending<std::optional<Duration>> Client::ttl(std::string_view key) {
@@ -185,44 +186,60 @@ Pending<std::optional<Duration>> Client::ttl(std::string_view key) {
 }
 
 Pending<WriteResult> Client::put(std::string_view key, std::string_view value,
-                                 const ChangeOptions& options) {
+                                 const PutOptions& options) {
+  if (Status status = wire::check_options(options); !status.ok()) {
+    return wire::failed_call<WriteResult>(std::move(status));
+  }
   CommandBuilder command = {"KV.PUT", key, value};
   command.add_ttl(options.ttl);
   command.add_if_set("KEEPTTL", options.keep_ttl);
+  command.add_if_set("NX", options.if_absent);
   command.add_conditions(options);
-  return send_write(*core_, command.words(), {key, options.fence}, as_write_result);
+  return send_write<WriteResult>(*core_, command.words(), {key}, write_options_of(options),
+                                 as_write_result);
 }
 
-Pending<Entry> Client::entry(std::string_view key, const GetOptions& options) {
+Pending<Entry> Client::get(std::string_view key, const GetOptions& options) {
   return send_read(*core_, {"KV.GET", key}, key, options, as_entry);
 }
 
-Pending<bool> Client::remove_if(std::string_view key, const ChangeOptions& conditions) {
+Pending<bool> Client::delete_key(std::string_view key, const DeleteOptions& options) {
+  if (Status status = wire::check_options(options); !status.ok()) {
+    return wire::failed_call<bool>(std::move(status));
+  }
   CommandBuilder command = {"KV.DEL", key};
-  command.add_conditions(conditions);
-  return send_write(*core_, command.words(), {key, conditions.fence}, as_removed);
+  command.add_conditions(options);
+  return send_write<bool>(*core_, command.words(), {key}, write_options_of(options), as_deleted);
 }
 
-Pending<TxnResult> Client::txn(const Txn& txn, const Fence* fence) {
+Pending<TxnResult> Client::txn(const Txn& txn, const WriteOptions& options) {
   CommandBuilder command = {"KV.TXN"};
   command.add(txn);
-  return send_write(*core_, command.words(), {routing_key(txn), fence}, wire::as_txn_result);
+  return send_write<TxnResult>(*core_, command.words(), {routing_key(txn)}, options,
+                               wire::as_txn_result);
 }
 
-Pending<RateLimitResult> Client::rate_limit(std::string_view name, const RateLimit& limit) {
+Pending<RateLimitResult> Client::rate_limit(std::string_view name, const RateLimit& limit,
+                                            const WriteOptions& options) {
+  if (Status status = wire::check_rate_limit_options(options); !status.ok()) {
+    return wire::failed_call<RateLimitResult>(std::move(status));
+  }
   CommandBuilder command = {"KV.LIMIT", name};
   command.add_number(limit.burst);
   command.add_number(limit.tokens);
-  command.add_number(static_cast<uint64_t>(limit.period.millis()));
+  command.add_number(static_cast<uint64_t>(wire::round_up_to_millis(limit.period).millis()));
   command.add("COST", limit.cost);
-  return send_write(*core_, command.words(), {name, nullptr}, as_rate_limit);
+  return send_write<RateLimitResult>(*core_, command.words(), {name}, options, as_rate_limit);
 }
 
 // ---- many keys ----------------------------------------------------------------------------------
 
-Pending<uint64_t> Client::put_many(const Pairs& pairs, const SetManyOptions& options) {
+Pending<uint64_t> Client::put_many(const Pairs& pairs, const PutManyOptions& options) {
   if (pairs.empty()) {
     return invalid_call<uint64_t>("the batch must not be empty");
+  }
+  if (Status status = wire::check_options(options); !status.ok()) {
+    return wire::failed_call<uint64_t>(std::move(status));
   }
   CommandBuilder command = {"KV.MPUT"};
   command.add_number(pairs.size());
@@ -231,8 +248,8 @@ Pending<uint64_t> Client::put_many(const Pairs& pairs, const SetManyOptions& opt
   }
   command.add_ttl(options.ttl);
   command.add_if_set("NX", options.if_absent);
-  return send_write(*core_, command.words(), {pairs.front().first, options.fence},
-                    as_number<uint64_t>);
+  return send_write<uint64_t>(*core_, command.words(), {pairs.front().first},
+                              write_options_of(options), as_number<uint64_t>);
 }
 
 Pending<std::vector<std::optional<Entry>>> Client::get_many(const Keys& keys,
@@ -245,45 +262,50 @@ Pending<std::vector<std::optional<Entry>>> Client::get_many(const Keys& keys,
   return send_read(*core_, words, keys.front(), options, as_entries);
 }
 
-Pending<uint64_t> Client::remove_many(const Keys& keys, const Fence* fence) {
+Pending<uint64_t> Client::delete_many(const Keys& keys, const WriteOptions& options) {
   if (keys.empty()) {
     return invalid_call<uint64_t>("the batch must not be empty");
   }
   Words words = {"KV.MDEL"};
   words.append_range(keys);
-  return send_write(*core_, words, {keys.front(), fence}, as_number<uint64_t>);
+  return send_write<uint64_t>(*core_, words, {keys.front()}, options, as_number<uint64_t>);
 }
 
-Pending<uint64_t> Client::touch_many(const Keys& keys, Duration ttl) {
+Pending<uint64_t> Client::touch_many(const Keys& keys, Duration ttl, const WriteOptions& options) {
   if (keys.empty()) {
     return invalid_call<uint64_t>("the batch must not be empty");
   }
-  const std::string millis = std::to_string(ttl.millis());
+  const std::string millis = std::to_string(wire::round_up_to_millis(ttl).millis());
   Words words = {"KV.MTOUCH", millis};
   words.append_range(keys);
-  return send_write(*core_, words, {keys.front(), nullptr}, as_number<uint64_t>);
+  return send_write<uint64_t>(*core_, words, {keys.front()}, options, as_number<uint64_t>);
 }
 
 Pending<Page> Client::scan(const ScanOptions& options, const GetOptions& get_options) {
+  if (Status status = wire::check_options(options); !status.ok()) {
+    return wire::failed_call<Page>(std::move(status));
+  }
   CommandBuilder command = {"KV.SCAN"};
   command.add_if_set("PREFIX", options.prefix);
-  command.add_if_set("FROM", options.from);
-  command.add_if_set("BELOW", options.below);
+  command.add_if_set("FROM", options.start);
+  command.add_if_set("BELOW", options.end);
   command.add_page_options(options);
-  return send_read_to_slot(*core_, command.words(), core_->slot_for_prefix(options.prefix),
-                           get_options, as_page);
+  return send_read_to_slot(*core_, command.words(),
+                           core_->slot_for_prefix(options.prefix.value_or("")), get_options,
+                           as_page);
 }
 
 // ---- indexes ------------------------------------------------------------------------------------
 
-Pending<bool> Client::create_index(std::string_view index, std::string_view field, bool unique) {
+Pending<bool> Client::create_index(std::string_view index, std::string_view field,
+                                   const IndexOptions& options) {
   CommandBuilder command = {"KV.CREATEINDEX", index, field};
-  command.add_if_set("UNIQUE", unique);
-  return send_write(*core_, command.words(), {{}, nullptr}, as_number<bool>);
+  command.add_if_set("UNIQUE", options.unique);
+  return send_write<bool>(*core_, command.words(), {}, {}, as_number<bool>);
 }
 
-Pending<bool> Client::drop_index(std::string_view index) {
-  return send_write(*core_, {"KV.DROPINDEX", index}, {{}, nullptr}, as_number<bool>);
+Pending<bool> Client::delete_index(std::string_view index) {
+  return send_write<bool>(*core_, {"KV.DROPINDEX", index}, {}, {}, as_number<bool>);
 }
 
 Pending<std::vector<IndexInfo>> Client::indexes() {
@@ -292,6 +314,9 @@ Pending<std::vector<IndexInfo>> Client::indexes() {
 
 Pending<Page> Client::find(std::string_view index, const FindOptions& options,
                            const GetOptions& get_options) {
+  if (Status status = wire::check_options(options); !status.ok()) {
+    return wire::failed_call<Page>(std::move(status));
+  }
   CommandBuilder command = {"KV.FIND", index};
   command.add_if_set("EQUALS", options.equals);
   command.add_if_set("FROM", options.from);

@@ -13,9 +13,9 @@ namespace {
 
 class RemoteKeysTest : public ClusterTest {
  protected:
-  RemoteKeysTest() { client_ = connect(""); }
+  RemoteKeysTest() { client_ = connect(std::nullopt); }
 
-  std::unique_ptr<Client> connect(const std::string& keyspace) {
+  std::unique_ptr<Client> connect(const std::optional<std::string>& keyspace) {
     const ClientOptions options = {
         .nodes = nodes_, .timeout = Duration::seconds(30), .keyspace = keyspace};
     return Client::connect(options).value();
@@ -43,44 +43,90 @@ TEST_F(RemoteKeysTest, a_write_can_be_conditional_on_an_earlier_read) {
   const Result<WriteResult> first = client_->put("k", "1").wait();
   ASSERT_TRUE(first.ok()) << first.status().to_string();
   EXPECT_EQ(first->version, 1u);
-  const Result<Entry> seen = client_->entry("k").wait();
+  const Result<Entry> seen = client_->get("k").wait();
   EXPECT_EQ(seen->value, "1");
-  EXPECT_EQ(seen->revision, first->revision);
-  EXPECT_EQ(seen->expires, Stamp::never());
+  EXPECT_EQ(seen->modified, first->revision);
+  EXPECT_EQ(seen->expires, std::nullopt);
   EXPECT_EQ(client_->put("k", "2", {.if_version = seen->version}).wait()->version, 2u);
   EXPECT_EQ(client_->put("k", "3", {.if_version = seen->version}).wait().status().code(),
             Code::kPreconditionFailed);
   EXPECT_EQ(client_->put("k", "3", {.if_absent = true}).wait().status().code(),
             Code::kAlreadyExists);
   EXPECT_TRUE(client_->put("k", "3", {.if_value = "2"}).wait().ok());
-  EXPECT_EQ(client_->remove_if("k", {.if_revision = 1}).wait().status().code(),
+  EXPECT_EQ(client_->delete_key("k", {.if_modified = 1}).wait().status().code(),
             Code::kPreconditionFailed);
-  EXPECT_TRUE(*client_->remove_if("k", {.if_value = "3"}).wait());
-  EXPECT_EQ(client_->entry("k").wait().status().code(), Code::kNotFound);
+  EXPECT_TRUE(*client_->delete_key("k", {.if_value = "3"}).wait());
+  EXPECT_EQ(client_->get("k").wait().status().code(), Code::kNotFound);
+}
+
+// Returns the result of a call of a Database or of a Client.
+template <class T>
+Result<T> result_of(Result<T> result) {
+  return result;
+}
+template <class T>
+Result<T> result_of(Pending<T> pending) {
+  return pending.wait();
+}
+
+// The same source must compile for both classes, and get the same results.
+template <class Store>
+void check_zero_and_empty_options(Store& store, const std::string& key) {
+  const auto code_of = [](auto call) { return result_of(std::move(call)).status().code(); };
+  EXPECT_EQ(code_of(store.get(key)), Code::kNotFound);
+  EXPECT_EQ(code_of(store.put(key, "first", {.if_version = 0})), Code::kOk);
+  EXPECT_EQ(code_of(store.put(key, "lost", {.if_version = 0})), Code::kPreconditionFailed);
+  EXPECT_EQ(code_of(store.put(key, "lost", {.if_modified = 0})), Code::kPreconditionFailed);
+  EXPECT_EQ(code_of(store.delete_key(key, {.if_version = 0})), Code::kPreconditionFailed);
+  const std::vector<Code> codes = {
+      code_of(store.put(key, "lost", {.ttl = std::chrono::seconds(0)})),
+      code_of(store.put(key, "lost", {.fence = Fence()})),
+      code_of(store.put(key, "lost", {.fence = Fence{"lock", 0}})),
+      code_of(store.put(key, "lost", {.idempotency_key = ""})),
+      code_of(store.put_many({{key, "lost"}}, {.ttl = Duration()})),
+      code_of(store.delete_key(key, {.fence = Fence()})),
+      code_of(store.delete_many({key}, {.fence = Fence()})),
+      code_of(store.txn({.then = {{"DEL", key}}}, {.fence = Fence()})),
+      code_of(store.get(key, {.timeout = Duration()})),
+      code_of(store.scan({.prefix = ""})),
+      code_of(store.scan({.end = ""})),
+      code_of(store.scan({.limit = 0})),
+      code_of(store.watch({.after = ""}))};
+  EXPECT_EQ(codes, std::vector(codes.size(), Code::kInvalidArgument));
+  for (int time = 0; time < 2; ++time) {
+    EXPECT_EQ(*result_of(store.increment(key + "/n", 1, {.idempotency_key = key})), 1);
+  }
+  EXPECT_EQ(result_of(store.get(key))->value, "first");
+}
+
+TEST_F(RemoteKeysTest, a_zero_or_empty_option_does_not_turn_a_check_off_in_either_client) {
+  check_zero_and_empty_options(*client_, "remote");
+  check_zero_and_empty_options(*databases_[0], "embedded");
 }
 
 TEST_F(RemoteKeysTest, a_stale_read_reports_its_maximum_staleness) {
   ASSERT_TRUE(client_->put("{t}k", "v").wait().ok());
-  EXPECT_EQ(client_->entry("{t}k").wait()->staleness, Duration());
-  const GetOptions recent = {.level = ReadLevel::kBounded, .bound = Duration::seconds(30)};
-  const GetOptions follower = {.level = ReadLevel::kFollower};
+  EXPECT_EQ(client_->get("{t}k").wait()->staleness, Duration());
+  const GetOptions recent = {.consistency = ReadConsistency::kBounded,
+                             .bound = Duration::seconds(30)};
+  const GetOptions follower = {.consistency = ReadConsistency::kFollower};
   // Reads rotate over the nodes, so three reads reach all of them.
   for (int node = 0; node < 3; ++node) {
-    EXPECT_EQ(client_->get("{t}k", follower).wait()->value(), "v") << "as new as the leader's";
+    EXPECT_EQ(client_->get("{t}k", follower).wait()->value, "v") << "as new as the leader's";
   }
   // A bounded read may miss a recent write, so wait until every replica has applied it.
   for (const auto& database : databases_) {
     ASSERT_TRUE(database->get("{t}k", follower).ok());
   }
   for (int node = 0; node < 3; ++node) {
-    const Result<Entry> entry = client_->entry("{t}k", recent).wait();
+    const Result<Entry> entry = client_->get("{t}k", recent).wait();
     ASSERT_TRUE(entry.ok()) << entry.status().to_string();
     EXPECT_EQ(entry->value, "v");
     EXPECT_LE(entry->staleness, recent.bound);
   }
-  const GetOptions any = {.level = ReadLevel::kEventual};
+  const GetOptions any = {.consistency = ReadConsistency::kEventual};
   for (int node = 0; node < 3; ++node) {
-    while (client_->get("{t}k", any).wait().value() != "v") {  // a replica may still lag behind
+    while (!client_->get("{t}k", any).wait().ok()) {  // a replica may still lag behind
     }
     EXPECT_EQ(client_->get_many({"{t}k", "{t}none"}, follower).wait()->front()->value, "v");
     const Result<Page> page = client_->scan({.prefix = "{t}"}, recent).wait();
@@ -94,15 +140,15 @@ TEST_F(RemoteKeysTest, a_ttl_can_be_set_read_and_removed) {
   EXPECT_EQ(client_->ttl("k").wait().status().code(), Code::kNotFound);
   (void)client_->put("k", "v", {.ttl = Duration::seconds(100)}).wait();
   EXPECT_GT(client_->ttl("k").wait()->value(), Duration::seconds(90));
-  EXPECT_GT(client_->entry("k").wait()->expires, Stamp());
+  EXPECT_TRUE(client_->get("k").wait()->expires > std::chrono::system_clock::now());
   EXPECT_TRUE(*client_->persist("k").wait());
   EXPECT_FALSE(*client_->persist("k").wait());
   EXPECT_EQ(*client_->ttl("k").wait(), std::nullopt);
 }
 
 TEST_F(RemoteKeysTest, a_batch_may_span_all_groups) {
-  Client::Pairs pairs;
-  Client::Keys keys;
+  Pairs pairs;
+  Keys keys;
   for (int i = 0; i < 200; ++i) {
     keys.push_back("k" + std::to_string(i));
     pairs.emplace_back(keys.back(), std::to_string(i));
@@ -116,7 +162,7 @@ TEST_F(RemoteKeysTest, a_batch_may_span_all_groups) {
   EXPECT_FALSE(entries->back().has_value());
   EXPECT_EQ(*client_->touch_many(keys, Duration::seconds(500)).wait(), 200u);
   EXPECT_GT(client_->ttl("k7").wait()->value(), Duration::seconds(400));
-  EXPECT_EQ(*client_->remove_many(keys).wait(), 200u);
+  EXPECT_EQ(*client_->delete_many(keys).wait(), 200u);
   EXPECT_EQ(client_->put_many({}).wait().status().code(), Code::kInvalidArgument);
   EXPECT_EQ(client_->put_many({{"{t}a", "1"}, {"{t}b", "2"}}, {.if_absent = true}).wait().value(),
             2u);
@@ -160,16 +206,16 @@ TEST_F(RemoteKeysTest, a_scan_returns_keys_in_pages) {
     (void)client_->put("user:" + std::to_string(100 + i), "v").wait();
   }
   std::vector<std::string> keys;
-  std::string after;
+  std::optional<std::string> resume;
   do {
     const Result<Page> page =
-        client_->scan({.prefix = "user:", .after = after, .limit = 10}).wait();
+        client_->scan({.prefix = "user:", .resume = resume, .limit = 10}).wait();
     ASSERT_TRUE(page.ok()) << page.status().to_string();
     for (const Item& item : page->items) {
       keys.push_back(item.key);
     }
-    after = page->resume;
-  } while (!after.empty());
+    resume = page->resume;
+  } while (resume);
   ASSERT_EQ(keys.size(), 25u);
   EXPECT_EQ(keys.front(), "user:100");
   EXPECT_EQ(keys.back(), "user:124");
@@ -179,10 +225,10 @@ TEST_F(RemoteKeysTest, a_client_uses_the_keys_of_its_configured_keyspace) {
   create_keyspace("users");
   const auto users = connect("users");
   ASSERT_TRUE(users->put("ann", R"({"mail":"a@x","age":40})").wait().ok());
-  EXPECT_EQ(client_->entry("ann").wait().status().code(), Code::kNotFound);
-  EXPECT_TRUE(*users->create_index("mails", "mail", true).wait());
-  EXPECT_FALSE(*users->create_index("mails", "mail", true).wait());
-  EXPECT_EQ(users->set("bob", R"({"mail":"a@x"})").wait().status().code(), Code::kAlreadyExists);
+  EXPECT_EQ(client_->get("ann").wait().status().code(), Code::kNotFound);
+  EXPECT_TRUE(*users->create_index("mails", "mail", {.unique = true}).wait());
+  EXPECT_FALSE(*users->create_index("mails", "mail", {.unique = true}).wait());
+  EXPECT_EQ(users->put("bob", R"({"mail":"a@x"})").wait().status().code(), Code::kAlreadyExists);
   Result<Page> found = users->find("mails", {.equals = R"("a@x")"}).wait();
   for (int tries = 0; tries < 100 && !found.ok(); ++tries) {  // the index is still being built
     std::this_thread::sleep_for(std::chrono::milliseconds(50));
@@ -192,14 +238,14 @@ TEST_F(RemoteKeysTest, a_client_uses_the_keys_of_its_configured_keyspace) {
   ASSERT_EQ(found->items.size(), 1u);
   EXPECT_EQ(found->items[0].key, "ann");
   EXPECT_EQ(users->indexes().wait()->at(0).field, "mail");
-  EXPECT_TRUE(*users->drop_index("mails").wait());
+  EXPECT_TRUE(*users->delete_index("mails").wait());
   // Any two keys of one partition are in the same group.
   EXPECT_TRUE(users->txn({.then = {{"GET", "a"}, {"GET", "b"}}}).wait().ok());
   EXPECT_EQ(connect("none")->get("k").wait().status().code(), Code::kNotFound);
 }
 
 TEST_F(RemoteKeysTest, a_watch_omits_the_value_if_part_of_a_large_string_changes) {
-  auto watch = client_->watch("journal").wait();
+  auto watch = client_->watch({.prefix = "journal"}).wait();
   ASSERT_TRUE(watch.ok()) << watch.status().to_string();
   for (const bool exists : {false, true}) {
     ASSERT_TRUE(client_->command({"SETRANGE", "journal", "5000", "x"}).wait().ok());
@@ -208,7 +254,7 @@ TEST_F(RemoteKeysTest, a_watch_omits_the_value_if_part_of_a_large_string_changes
 }
 
 TEST_F(RemoteKeysTest, a_collection_has_a_type_and_a_count_instead_of_a_value) {
-  auto watch = client_->watch("jobs").wait();
+  auto watch = client_->watch({.prefix = "jobs"}).wait();
   ASSERT_TRUE(watch.ok()) << watch.status().to_string();
   ASSERT_TRUE(client_->command({"RPUSH", "jobs", "a", "b"}).wait().ok());
   const Change change = (*watch)->next().wait().value();
@@ -222,7 +268,7 @@ TEST_F(RemoteKeysTest, a_collection_has_a_type_and_a_count_instead_of_a_value) {
 }
 
 TEST_F(RemoteKeysTest, a_watch_receives_each_change_once_while_nodes_restart) {
-  auto watch = client_->watch("{w}").wait();
+  auto watch = client_->watch({.prefix = "{w}"}).wait();
   ASSERT_TRUE(watch.ok()) << watch.status().to_string();
   std::atomic<int> written = 0;
   std::thread writer([&] {
@@ -248,7 +294,7 @@ TEST_F(RemoteKeysTest, a_watch_receives_each_change_once_while_nodes_restart) {
   }
   writer.join();
   // A second watch resumes after a cursor. Its pending call ends when the client is destroyed.
-  const auto later = client_->watch("{w}", cursor).wait();
+  const auto later = client_->watch({.prefix = "{w}", .after = cursor}).wait();
   ASSERT_TRUE(later.ok()) << later.status().to_string();
   EXPECT_EQ((*later)->next().wait()->value, "291");
   watch->reset();

@@ -2,6 +2,7 @@
 #include "clients/cpp/lock_backend.h"
 
 #include <algorithm>
+#include <cstdlib>
 #include <thread>
 
 #include "clients/http/http_client.h"
@@ -180,6 +181,14 @@ lock::Acquire make_acquire(const AcquireRequest& request, const lock::OwnerRef& 
 
 lock::Upgrade make_upgrade(const AcquireRequest& request, const lock::OwnerRef& owner) {
   return {owner, request.items.front().name, request.wait};
+}
+
+Result<int64_t> arrivals_of(const Result<Entry>& counter) {
+  if (counter.status().reason() == Reason::kNoSuchKey) {
+    return 0;
+  }
+  RETURN_IF_ERROR(counter);
+  return std::strtoll(counter->value.c_str(), nullptr, 10);
 }
 
 }  // namespace quorate::locks

@@ -175,8 +175,9 @@ namespace lock = service::lock;
 template <class Self>
 class VerbLockBackend : public LockBackend {
  public:
+  // REQUIRES: `options.owner` is set.
   explicit VerbLockBackend(const LockSessionOptions& options)
-      : domain_(options.domain), owner_(options.owner) {}
+      : domain_(options.domain), owner_(*options.owner) {}
 
   Result<Duration> lease() override {
     return send(lock::GetOwner{owner_ref()},
@@ -289,5 +290,7 @@ class VerbLockBackend : public LockBackend {
 
 // The key in which a barrier counts arrivals. The clients of all languages use the same key.
 [[nodiscard]] inline std::string barrier_key(const std::string& name) { return name + "/arrived"; }
+// Returns the number in that key.
+[[nodiscard]] Result<int64_t> arrivals_of(const Result<Entry>& counter);
 
 }  // namespace quorate::locks

@@ -4,7 +4,6 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <cstdlib>
 #include <future>
 #include <thread>
 
@@ -134,8 +133,8 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
     request->deadline = wire::deadline_after(core_->timeout());
     request->is_retryable = is_call_retryable;
     const std::lock_guard guard(mutex_);
-    wire::set_command({"LOCK.CALL", cluster_id_, V::kVerb.name, domain_argument_, body}, nullptr,
-                      key, *request);
+    wire::set_command({"LOCK.CALL", cluster_id_, V::kVerb.name, domain_argument_, body},
+                      std::nullopt, key, *request);
     return request;
   }
 
@@ -197,28 +196,23 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
 
 Result<std::unique_ptr<LockSession>> LockSession::connect(const ClientOptions& cluster,
                                                           LockSessionOptions options) {
+  RETURN_IF_ERROR(locks::check_session_options(options));
   ClientOptions client_options = cluster;
-  client_options.keyspace.clear();
+  client_options.keyspace.reset();
   Result<std::unique_ptr<wire::ClientCore>> core = wire::ClientCore::open(client_options, true);
   RETURN_IF_ERROR(core);
-  const bool has_explicit_owner = !options.owner.empty();
+  const bool has_explicit_owner = options.owner.has_value();
   if (!has_explicit_owner) {
     options.owner = new_owner_name();
   }
   auto backend = std::make_unique<RemoteLockBackend>(std::move(*core), options);
-  return State::open(
-      std::make_unique<State>(std::move(backend), std::move(options), has_explicit_owner));
+  return start(std::make_shared<State>(std::move(backend), std::move(options), has_explicit_owner));
 }
 
 Barrier::Barrier(Client& client, std::string name, uint32_t parties)
-    : come_([&client, key = locks::barrier_key(name)] { return client.increment(key).wait(); }),
-      arrived_([&client, key = locks::barrier_key(name)]() -> Result<int64_t> {
-        const Result<std::optional<std::string>> count = client.get(key).wait();
-        RETURN_IF_ERROR(count);
-        if (!count->has_value()) {
-          return 0;
-        }
-        return std::strtoll((*count)->c_str(), nullptr, 10);
+    : arrive_([&client, key = locks::barrier_key(name)] { return client.increment(key).wait(); }),
+      count_arrivals_([&client, key = locks::barrier_key(name)] {
+        return locks::arrivals_of(client.get(key).wait());
       }),
       parties_(parties) {}
 

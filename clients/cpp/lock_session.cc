@@ -5,14 +5,17 @@
 #include <utility>
 
 #include "base/format.h"
+#include "base/limits.h"
+#include "clients/cpp/event_loop_thread.h"
 #include "clients/cpp/lock_state.h"
+#include "clients/cpp/options.h"
 
 namespace quorate {
 
 SessionGrants::Grant SessionGrants::add(const std::vector<std::string>& names, uint64_t count,
                                         uint64_t token,
                                         const std::map<std::string, uint64_t>& tokens_by_name) {
-  const auto grant = std::make_shared<LockGuard::Grant>();
+  const auto grant = std::make_shared<internal::LockGrant>();
   grant->count = count;
   for (const std::string& name : names) {
     const auto found = tokens_by_name.find(name);
@@ -23,7 +26,7 @@ SessionGrants::Grant SessionGrants::add(const std::vector<std::string>& names, u
   // between. Checking that needs each lock's exact token. For several locks, `token` is only the
   // maximum, so the check is skipped unless `tokens_by_name` has the individual tokens.
   if (names.size() == 1 || !tokens_by_name.empty()) {
-    for (const LockGuard::Grant::Lock& lock : grant->locks) {
+    for (const internal::LockGrant::Lock& lock : grant->locks) {
       mark_superseded(lock);
     }
   }
@@ -34,9 +37,9 @@ SessionGrants::Grant SessionGrants::add(const std::vector<std::string>& names, u
 // Marks the session's earlier grants of a lock as lost if they have a smaller fencing token.
 // Re-acquiring a lock that is still held returns the same token, so a larger token proves that the
 // session lost the lock in between.
-void SessionGrants::mark_superseded(const LockGuard::Grant::Lock& newest) {
+void SessionGrants::mark_superseded(const internal::LockGrant::Lock& newest) {
   for (const Grant& grant : grants_) {
-    for (LockGuard::Grant::Lock& lock : grant->locks) {
+    for (internal::LockGrant::Lock& lock : grant->locks) {
       lock.is_superseded |= lock.name == newest.name && lock.token < newest.token;
     }
   }
@@ -53,9 +56,13 @@ bool SessionGrants::has_any(const std::vector<std::string>& names) const {
 
 uint64_t SessionGrants::hold_count(const std::string& name) const {
   const std::lock_guard guard(mutex_);
+  return hold_count_locked(name);
+}
+
+uint64_t SessionGrants::hold_count_locked(const std::string& name) const {
   uint64_t count = 0;
   for (const Grant& grant : grants_) {
-    for (const LockGuard::Grant::Lock& lock : grant->locks) {
+    for (const internal::LockGrant::Lock& lock : grant->locks) {
       const bool is_held = lock.name == name && !lock.is_broken && !lock.is_superseded;
       if (is_held) {
         count += grant->count;
@@ -65,9 +72,18 @@ uint64_t SessionGrants::hold_count(const std::string& name) const {
   return count;
 }
 
-void SessionGrants::remove(const Grant& grant) {
+// The session may have acquired a lost lock again in the meantime, and releasing it here would undo
+// that newer acquisition.
+std::vector<locks::ReleaseRequest> SessionGrants::release(const Grant& grant) {
   const std::lock_guard guard(mutex_);
   grants_.erase(grant);
+  std::vector<locks::ReleaseRequest> requests;
+  for (const internal::LockGrant::Lock& lock : grant->locks) {
+    if (!lock.is_broken && !lock.is_superseded) {
+      requests.push_back({lock.name, grant->count, hold_count_locked(lock.name)});
+    }
+  }
+  return requests;
 }
 
 uint64_t SessionGrants::token_of(const Grant& grant) const {
@@ -75,11 +91,12 @@ uint64_t SessionGrants::token_of(const Grant& grant) const {
   return grant->locks.front().token;
 }
 
-bool SessionGrants::is_broken(const Grant& grant) const {
+bool SessionGrants::is_lost(const Grant& grant) const {
   const std::lock_guard guard(mutex_);
-  return std::ranges::any_of(grant->locks, [](const LockGuard::Grant::Lock& lock) {
-    return lock.is_broken || lock.is_superseded;
-  });
+  return grant->is_released ||
+         std::ranges::any_of(grant->locks, [](const internal::LockGrant::Lock& lock) {
+           return lock.is_broken || lock.is_superseded;
+         });
 }
 
 void SessionGrants::begin_upgrade(const std::string& name) {
@@ -95,7 +112,7 @@ void SessionGrants::end_upgrade() {
 void SessionGrants::set_token(const std::string& name, uint64_t token) {
   const std::lock_guard guard(mutex_);
   for (const Grant& grant : grants_) {
-    for (LockGuard::Grant::Lock& lock : grant->locks) {
+    for (internal::LockGrant::Lock& lock : grant->locks) {
       if (!lock.is_broken && !lock.is_superseded && lock.name == name) {
         lock.token = token;
       }
@@ -119,7 +136,7 @@ bool SessionGrants::mark_broken(const std::set<Grant>& snapshot,
     if (!grants_.contains(grant)) {
       continue;
     }
-    for (LockGuard::Grant::Lock& lock : grant->locks) {
+    for (internal::LockGrant::Lock& lock : grant->locks) {
       const auto found = held.find(lock.name);
       const bool is_lost =
           found == held.end() || (found->second > lock.token && lock.name != upgrading_lock_name_);
@@ -128,6 +145,44 @@ bool SessionGrants::mark_broken(const std::set<Grant>& snapshot,
     }
   }
   return any_marked;
+}
+
+namespace {
+
+// Unlike a std::thread::id, this number is not used again after its thread has exited.
+uint64_t current_thread_number() {
+  static std::atomic<uint64_t> last_number = 0;
+  thread_local const uint64_t number = ++last_number;
+  return number;
+}
+
+}  // namespace
+
+Status LockThreads::reserve(const std::vector<std::string>& names) {
+  const uint64_t thread = current_thread_number();
+  const std::lock_guard guard(mutex_);
+  for (const std::string& name : names) {
+    const auto found = reservations_.find(name);
+    if (found != reservations_.end() && found->second.thread != thread) {
+      return Status(Code::kInvalidArgument,
+                    str_format("another thread uses the lock '{}' with this session; threads that "
+                               "exclude each other need a session each",
+                               name));
+    }
+  }
+  for (const std::string& name : names) {
+    ++reservations_.try_emplace(name, Reservation{.thread = thread}).first->second.count;
+  }
+  return Status::success();
+}
+
+void LockThreads::unreserve(const std::vector<std::string>& names) {
+  const std::lock_guard guard(mutex_);
+  for (const std::string& name : names) {
+    if (--reservations_.at(name).count == 0) {
+      reservations_.erase(name);
+    }
+  }
 }
 
 namespace {
@@ -156,9 +211,14 @@ bool PendingReleases::try_flush() {
   return flush_lock.owns_lock() && flush_locked();
 }
 
+void PendingReleases::close() {
+  const std::lock_guard flush_lock(flush_mutex_);
+  is_closed_ = true;
+}
+
 bool PendingReleases::flush_locked() {
   std::unique_lock guard(mutex_);
-  while (!pending_.empty()) {
+  while (!is_closed_ && !pending_.empty()) {
     const PendingRelease release = pending_.front();
     guard.unlock();
     const bool is_released = std::visit([this](const auto& each) { return flush(each); }, release);
@@ -201,12 +261,25 @@ using client::nanos;
 constexpr std::chrono::milliseconds kPollIntervalMax(50);
 // After a failed renewal, the next attempt follows within this time, however long the lease is.
 constexpr std::chrono::nanoseconds kRenewRetryDelayMax = std::chrono::seconds(1);
+// The longest wait that the cluster accepts. A longer one takes several requests.
+constexpr Duration kWaitPerRequestMax = Duration::millis(limits::kSessionTtlMillisMax);
 
 }  // namespace
 
 // ---- the session and its lease ------------------------------------------------------------------
 
-Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<State> state) {
+Status locks::check_session_options(const LockSessionOptions& options) {
+  if (options.join && !options.owner) {
+    return Status(Code::kInvalidArgument, "'join' requires 'owner'");
+  }
+  if (options.lease < Duration::millis(1)) {
+    return Status(Code::kInvalidArgument, "'lease' must be at least a millisecond");
+  }
+  return wire::first_error(
+      {wire::require_not_empty("owner", options.owner), wire::check_may_block()});
+}
+
+Result<std::unique_ptr<LockSession>> LockSession::start(std::shared_ptr<State> state) {
   RETURN_IF_ERROR(state->open_owner());
   state->renewer = std::thread([raw_state = state.get()] { raw_state->renew_loop(); });
   return std::unique_ptr<LockSession>(new LockSession(std::move(state)));
@@ -215,12 +288,12 @@ Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<St
 // Creates the lock owner in the cluster. If the caller chose the owner's name, another session may
 // already use that owner. open() overwrites the lease duration, and could shorten that session's
 // lease. So the existing duration is read first, and the longer of the two is used.
-Status LockSession::State::open_owner() {
+Status internal::LockSessionState::open_owner() {
   const Status owner_in_use(
       Code::kAlreadyExists,
       str_format("another session uses the name '{}', or used it and its lease has not expired; "
                  "set the option 'join' to share the name",
-                 options.owner));
+                 *options.owner));
   Duration lease = options.lease;
   if (has_explicit_owner) {
     const Result<Duration> existing_lease = backend->lease();
@@ -246,15 +319,28 @@ Status LockSession::State::open_owner() {
   return Status::success();
 }
 
-void LockSession::State::stop() {
+void internal::LockSessionState::close() {
+  ASSERT(!is_embedded || !is_event_loop_thread(),
+         "an embedded LockSession must not be destroyed in a callback");
   {
     const std::lock_guard guard(mutex);
     is_stopping = true;
   }
   wake.notify_all();
-  if (renewer.joinable()) {
-    renewer.join();
+  renewer.join();
+  // The guards must report the loss before another owner can get their locks.
+  lost = true;
+  if (joined_existing_owner) {
+    for (const SessionGrants::Grant& grant : grants.snapshot()) {
+      release(grant);
+    }
+    (void)pending_releases.flush();
   }
+  pending_releases.close();
+  if (!joined_existing_owner) {
+    backend->close();
+  }
+  backend.reset();
 }
 
 // The background thread that renews the lease: three times per lease period, and sooner after a
@@ -262,7 +348,7 @@ void LockSession::State::stop() {
 //
 // Once the lease has expired, the session is lost for good. A later renewal could succeed only
 // because a new owner has the same name, and that owner would not hold our locks.
-void LockSession::State::renew_loop() {
+void internal::LockSessionState::renew_loop() {
   std::unique_lock guard(mutex);
   auto pause = nanos(options.lease) / 3;
   while (wake.wait_for(guard, pause, [this] { return is_stopping || has_pending_releases; }),
@@ -295,7 +381,8 @@ void LockSession::State::renew_loop() {
   }
 }
 
-Result<LockSession::State::Tokens> LockSession::State::fetch_tokens(locks::CallerKind caller) {
+Result<internal::LockSessionState::Tokens> internal::LockSessionState::fetch_tokens(
+    locks::CallerKind caller) {
   Tokens tokens;
   for (bool more = true; more;) {
     const Result<locks::OwnerLocks> page =
@@ -312,7 +399,7 @@ Result<LockSession::State::Tokens> LockSession::State::fetch_tokens(locks::Calle
 // Marks force-released locks as lost, and returns true if it found a new loss. `broken_count` is
 // the total number of this owner's locks that were force-released. The cluster is queried only if
 // that number has changed. If the query fails, the next lease renewal checks again.
-bool LockSession::State::detect_broken(uint64_t broken_count) {
+bool internal::LockSessionState::detect_broken(uint64_t broken_count) {
   if (broken_count == last_broken_count) {
     return false;
   }
@@ -325,21 +412,62 @@ bool LockSession::State::detect_broken(uint64_t broken_count) {
   return grants.mark_broken(snapshot, *held);
 }
 
-bool LockSession::State::flush_releases() {
+bool internal::LockSessionState::flush_releases() {
   if (pending_releases.flush()) {
     return true;
   }
+  wake_renewer();
+  return false;
+}
+
+void internal::LockSessionState::wake_renewer() {
   {
     const std::lock_guard guard(mutex);
     has_pending_releases = true;
   }
   wake.notify_all();
-  return false;
+}
+
+Result<uint64_t> internal::LockSessionState::acquire(locks::AcquireRequest request) {
+  RETURN_IF_ERROR(wire::check_may_block());
+  const Status lease_lost(Code::kLeaseLost, "the lease of the session has expired");
+  Duration remaining = std::max(request.wait, Duration());
+  while (!is_lost()) {
+    request.wait = std::min(remaining, kWaitPerRequestMax);
+    remaining = remaining - request.wait;
+    const Result<uint64_t> token = acquire_once(request);
+    if (token.ok() && is_lost()) {
+      break;  // the lease is no longer renewed, so the cluster releases the lock
+    }
+    if (token.status().code() != Code::kTimeout || remaining == Duration()) {
+      return token;
+    }
+  }
+  return lease_lost;
+}
+
+void internal::LockSessionState::release(const SessionGrants::Grant& grant) {
+  if (grant->is_released.exchange(true)) {
+    return;
+  }
+  for (locks::ReleaseRequest& request : grants.release(grant)) {
+    if (joined_existing_owner) {
+      request.remaining_holds = UINT64_MAX;
+    }
+    pending_releases.add(std::move(request));
+  }
+  // Another thread may acquire the locks from here on. It first sends the pending releases.
+  threads.unreserve(grant->reserved_names);
+  if (is_event_loop_thread()) {
+    wake_renewer();
+  } else {
+    (void)flush_releases();
+  }
 }
 
 // Acquires the locks of `request`. Earlier releases that got no response are retried first, because
 // a later retry could free the lock that this call acquires.
-Result<uint64_t> LockSession::State::acquire(locks::AcquireRequest request) {
+Result<uint64_t> internal::LockSessionState::acquire_once(locks::AcquireRequest request) {
   const Clock::time_point end = Clock::now() + nanos(request.wait);
   bool is_flushed = flush_releases();
   while (!is_flushed && !is_lost() && Clock::now() < end) {
@@ -370,18 +498,10 @@ Result<uint64_t> LockSession::State::acquire(locks::AcquireRequest request) {
   return token;
 }
 
-LockSession::LockSession(std::unique_ptr<State> state) : state_(std::move(state)) {}
+LockSession::LockSession(std::shared_ptr<State> state) : state_(std::move(state)) {}
+LockSession::~LockSession() { state_->close(); }
 
-LockSession::~LockSession() {
-  state_->stop();
-  if (!state_->joined_existing_owner) {
-    state_->backend->close();
-  } else {
-    (void)state_->pending_releases.flush();
-  }
-}
-
-const std::string& LockSession::owner() const { return state_->options.owner; }
+const std::string& LockSession::owner() const { return *state_->options.owner; }
 uint32_t LockSession::domain() const { return state_->options.domain; }
 bool LockSession::lost() const { return state_->is_lost(); }
 
@@ -405,13 +525,24 @@ Result<LockGuard> LockSession::acquire_many(const Names& names, Duration wait) {
     const bool is_shared = items.size() >= names.exclusive.size();
     items.push_back({.name = name, .mode = is_shared ? LockMode::kShared : LockMode::kExclusive});
   }
+  if (items.empty()) {
+    return Status(Code::kInvalidArgument, "the list of locks must not be empty");
+  }
+  RETURN_IF_ERROR(state_->threads.reserve(all_names));
   const Result<uint64_t> token = state_->acquire({.items = std::move(items), .wait = wait});
-  RETURN_IF_ERROR(token);
-  return hold(all_names, 1, *token);
+  if (!token.ok()) {
+    state_->threads.unreserve(all_names);
+    return token.status();
+  }
+  LockGuard held = hold(all_names, 1, *token);
+  held.grant_->reserved_names = std::move(all_names);
+  return held;
 }
 
 Result<LockGuard> LockSession::acquire_permits(std::string name, Permits permits,
                                                LockOptions options) {
+  RETURN_IF_ERROR(wire::require_positive("count", permits.count));
+  RETURN_IF_ERROR(wire::require_positive("limit", permits.limit));
   const locks::RequestedLock item = {.name = name,
                                      .mode = locks::RequestedLock::Mode::kPermits,
                                      .permits = permits.count,
@@ -422,6 +553,7 @@ Result<LockGuard> LockSession::acquire_permits(std::string name, Permits permits
 }
 
 Result<uint64_t> LockSession::upgrade(const std::string& name, Duration wait) {
+  RETURN_IF_ERROR(state_->threads.reserve({name}));
   state_->grants.begin_upgrade(name);
   const Result<uint64_t> token =
       state_->acquire({.items = {{.name = name}}, .wait = wait, .is_upgrade = true});
@@ -429,11 +561,16 @@ Result<uint64_t> LockSession::upgrade(const std::string& name, Duration wait) {
     state_->grants.set_token(name, *token);
   }
   state_->grants.end_upgrade();
+  state_->threads.unreserve({name});
   return token;
 }
 
 Result<uint64_t> LockSession::downgrade(const std::string& name) {
-  return state_->backend->downgrade(name);
+  RETURN_IF_ERROR(wire::check_may_block());
+  RETURN_IF_ERROR(state_->threads.reserve({name}));
+  const Result<uint64_t> token = state_->backend->downgrade(name);
+  state_->threads.unreserve({name});
+  return token;
 }
 
 // Records newly acquired locks, and returns their handle.
@@ -445,7 +582,7 @@ Result<uint64_t> LockSession::downgrade(const std::string& name) {
 // the query fails, all locks get the largest token.
 LockGuard LockSession::hold(const std::vector<std::string>& names, uint64_t count, uint64_t token) {
   LockGuard held;
-  held.session_ = this;
+  held.session_ = state_;
   const bool tokens_may_differ =
       names.size() > 1 && (state_->joined_existing_owner || state_->grants.has_any(names));
   const Result<State::Tokens> tokens_by_name =
@@ -455,25 +592,10 @@ LockGuard LockSession::hold(const std::vector<std::string>& names, uint64_t coun
   return held;
 }
 
-// Releases the locks that one acquire call obtained (`grant`), except those that were lost. The
-// session may have acquired a lost lock again in the meantime, and releasing it here would undo
-// that newer acquisition.
-void LockSession::release(const std::shared_ptr<LockGuard::Grant>& grant) {
-  state_->grants.remove(grant);
-  for (const LockGuard::Grant::Lock& lock : grant->locks) {
-    if (!lock.is_broken && !lock.is_superseded) {
-      const uint64_t remaining_holds =
-          state_->joined_existing_owner ? UINT64_MAX : state_->grants.hold_count(lock.name);
-      state_->pending_releases.add(locks::ReleaseRequest{lock.name, grant->count, remaining_holds});
-    }
-  }
-  (void)state_->flush_releases();
-}
-
 LockGuard& LockGuard::operator=(LockGuard&& other) noexcept {
   if (this != &other) {
     release();
-    session_ = std::exchange(other.session_, nullptr);
+    session_ = std::move(other.session_);
     grant_ = std::move(other.grant_);
   }
   return *this;
@@ -483,23 +605,23 @@ uint64_t LockGuard::token() const {
   if (session_ == nullptr) {
     return 0;
   }
-  return session_->state_->grants.token_of(grant_);
+  return session_->grants.token_of(grant_);
 }
 
 Fence LockGuard::fence() const {
   if (session_ == nullptr) {
-    return Fence();
+    return Fence();  // every write refuses it
   }
-  return Fence{grant_->locks.front().name, token(), session_->domain()};
+  return Fence{grant_->locks.front().name, token(), session_->options.domain};
 }
 
 bool LockGuard::lost() const {
-  return session_ == nullptr || session_->lost() || session_->state_->grants.is_broken(grant_);
+  return session_ == nullptr || session_->is_lost() || session_->grants.is_lost(grant_);
 }
 
 void LockGuard::release() {
   if (session_ != nullptr) {
-    std::exchange(session_, nullptr)->release(std::exchange(grant_, nullptr));
+    session_->release(grant_);
   }
 }
 
@@ -516,9 +638,10 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
   if (parties_ == 0) {
     return Status(Code::kInvalidArgument, "a barrier must have at least one party");
   }
+  RETURN_IF_ERROR(wire::check_may_block());
   const Clock::time_point end = Clock::now() + nanos(timeout);
   if (arrival_ == 0) {
-    const Result<int64_t> arrival_result = come_();
+    const Result<int64_t> arrival_result = arrive_();
     RETURN_IF_ERROR(arrival_result);
     arrival_ = *arrival_result;
   }
@@ -527,7 +650,7 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
   const int64_t number = (arrival_ - 1) % parties_;
   const int64_t target_arrivals = arrival_ - number - 1 + parties_;
   for (auto pause = std::chrono::milliseconds(1);; pause = std::min(pause * 2, kPollIntervalMax)) {
-    const Result<int64_t> arrived = arrived_();
+    const Result<int64_t> arrived = count_arrivals_();
     RETURN_IF_ERROR(arrived);
     if (*arrived >= target_arrivals) {
       arrival_ = 0;
@@ -564,7 +687,8 @@ Result<States> list_all_locks(locks::LockBackend& backend, const std::string& pr
 
 // Reports the locks that became free, then those that are new or changed. Returns false if
 // `on_change` asks to stop.
-bool report_changes(const States& before, const States& after, const LockSession::See& on_change) {
+bool report_changes(const States& before, const States& after,
+                    const LockSession::OnChange& on_change) {
   const bool wants_more = std::ranges::all_of(before, [&](const auto& lock) {
     return after.contains(lock.first) || on_change({.name = lock.first});
   });
@@ -577,32 +701,43 @@ bool report_changes(const States& before, const States& after, const LockSession
 
 }  // namespace
 
-Result<std::pair<std::string, uint64_t>> LockSession::holder(const std::string& name) {
+Result<LockHolder> LockSession::holder(const std::string& name) {
   const Result<LockInfo> found = info(name);
   RETURN_IF_ERROR(found);
   if (found->holders.empty()) {
     return Status(Code::kNotFound, "the lock has no holder");
   }
-  return std::pair(found->holders.front().owner, found->holders.front().token);
+  return LockHolder{found->holders.front().owner, found->holders.front().token};
 }
 
-Result<LockInfo> LockSession::info(const std::string& name) { return state_->backend->info(name); }
-
-Result<std::vector<LockState>> LockSession::list(const std::string& prefix,
-                                                 const std::string& after) {
-  return state_->backend->list(prefix, after);
+Result<LockInfo> LockSession::info(const std::string& name) {
+  RETURN_IF_ERROR(wire::check_may_block());
+  return state_->backend->info(name);
 }
 
-Result<uint64_t> LockSession::break_lock(const std::string& name, const std::string& owner) {
-  return state_->backend->break_lock(name, owner);
+Result<std::vector<LockState>> LockSession::list(const std::optional<std::string>& prefix,
+                                                 const std::optional<std::string>& after) {
+  RETURN_IF_ERROR(wire::check_may_block());
+  RETURN_IF_ERROR(wire::require_not_empty("prefix", prefix));
+  return state_->backend->list(prefix.value_or(""), after.value_or(""));
 }
 
-Status LockSession::watch(const std::string& prefix, const See& see, Duration period) {
+Result<uint64_t> LockSession::break_lock(const std::string& name,
+                                         const std::optional<std::string>& owner) {
+  RETURN_IF_ERROR(wire::check_may_block());
+  RETURN_IF_ERROR(wire::require_not_empty("owner", owner));
+  return state_->backend->break_lock(name, owner.value_or(""));
+}
+
+Status LockSession::watch(const std::optional<std::string>& prefix, const OnChange& on_change,
+                          Duration period) {
+  RETURN_IF_ERROR(wire::check_may_block());
+  RETURN_IF_ERROR(wire::require_not_empty("prefix", prefix));
   const Clock::time_point end = Clock::now() + nanos(period);
   for (States reported; Clock::now() < end;) {
-    Result<States> states = list_all_locks(*state_->backend, prefix);
+    Result<States> states = list_all_locks(*state_->backend, prefix.value_or(""));
     RETURN_IF_ERROR(states);
-    if (!report_changes(reported, *states, see)) {
+    if (!report_changes(reported, *states, on_change)) {
       break;
     }
     reported = std::move(*states);

@@ -25,15 +25,17 @@ namespace quorate {
 
 // The locks obtained by one acquire call. The mutex of the owning SessionGrants object guards the
 // fields.
-struct LockGuard::Grant {
+struct internal::LockGrant {
   struct Lock {
     std::string name;
     uint64_t token = 0;
     bool is_broken = false;      // a renewal has revealed that the lock was force-released
     bool is_superseded = false;  // a later grant has a larger token, so this hold was lost
   };
-  std::vector<Lock> locks;  // never empty
-  uint64_t count = 1;       // semaphore permits; 1 for a lock
+  std::vector<Lock> locks;                  // never empty
+  uint64_t count = 1;                       // semaphore permits; 1 for a lock
+  std::vector<std::string> reserved_names;  // see LockThreads; a semaphore has none
+  std::atomic<bool> is_released = false;
 };
 
 // The locks that a session has acquired and not released. The application's thread adds and
@@ -41,7 +43,7 @@ struct LockGuard::Grant {
 // (broken).
 class SessionGrants {
  public:
-  using Grant = std::shared_ptr<LockGuard::Grant>;
+  using Grant = std::shared_ptr<internal::LockGrant>;
 
   // Records the locks of one acquire call. The cluster returns only their largest fencing token,
   // `token`. `tokens_by_name` can give the exact tokens of individual locks.
@@ -52,10 +54,12 @@ class SessionGrants {
   // Returns the session's hold count for a reentrant lock, or its number of permits for a
   // semaphore.
   [[nodiscard]] uint64_t hold_count(const std::string& name) const;
-  void remove(const Grant& grant);
+  // Removes the grant, and returns the requests that release it in the cluster. There are none for
+  // the locks that were lost.
+  [[nodiscard]] std::vector<locks::ReleaseRequest> release(const Grant& grant);
   [[nodiscard]] uint64_t token_of(const Grant& grant) const;
-  // Returns true if any lock of the grant was lost.
-  [[nodiscard]] bool is_broken(const Grant& grant) const;
+  // Returns true if the grant was released, or if any of its locks was lost.
+  [[nodiscard]] bool is_lost(const Grant& grant) const;
 
   // Call these two functions before and after a lock upgrade. A larger fencing token normally means
   // that the lock was lost, but an upgrade also raises the token. So between the two calls, a
@@ -77,11 +81,31 @@ class SessionGrants {
  private:
   // A lock that is acquired again gets a larger token only if it was lost in between. So this marks
   // `newest.name` as lost in every grant that has it with a smaller token.
-  void mark_superseded(const LockGuard::Grant::Lock& newest);
+  void mark_superseded(const internal::LockGrant::Lock& newest);
+  [[nodiscard]] uint64_t hold_count_locked(const std::string& name) const;
 
   mutable std::mutex mutex_;
   std::set<Grant> grants_;
   std::string upgrading_lock_name_;
+};
+
+// LockThreads: the thread that holds or requests each lock of a session. The cluster knows only the
+// session, and would grant its exclusive lock to a second thread as a reentrant acquisition.
+class LockThreads {
+ public:
+  // Reserves the locks for the calling thread. Fails and reserves none if another thread has one.
+  [[nodiscard]] Status reserve(const std::vector<std::string>& names);
+  // Undoes one call of reserve(). Any thread may call it.
+  void unreserve(const std::vector<std::string>& names);
+
+ private:
+  struct Reservation {
+    uint64_t thread = 0;
+    uint64_t count = 0;
+  };
+
+  std::mutex mutex_;
+  std::map<std::string, Reservation> reservations_;
 };
 
 // PendingReleases: the lock releases of a session that no node has confirmed yet. It also holds
@@ -102,6 +126,8 @@ class PendingReleases {
   [[nodiscard]] bool flush();
   // Like flush(), but returns false at once if another thread is already in flush().
   [[nodiscard]] bool try_flush();
+  // Waits for a flush in progress. Later flushes do not use the backend.
+  void close();
 
  private:
   [[nodiscard]] bool flush_locked();
@@ -112,24 +138,25 @@ class PendingReleases {
   locks::LockBackend& backend_;
   SessionGrants& grants_;
   std::mutex flush_mutex_;  // held while the list is processed
+  bool is_closed_ = false;  // guarded by flush_mutex_
   std::mutex mutex_;
   std::deque<PendingRelease> pending_;  // guarded by mutex_; processed from the front
 };
 
-struct LockSession::State {
+// The session and its guards share this object. Once the session is destroyed, it has no backend.
+struct internal::LockSessionState {
   using Clock = client::LeaseClock;
 
-  State(std::unique_ptr<locks::LockBackend> lock_backend, LockSessionOptions session_options,
-        bool is_owner_explicit)
+  LockSessionState(std::unique_ptr<locks::LockBackend> lock_backend,
+                   LockSessionOptions session_options, bool is_owner_explicit)
       : backend(std::move(lock_backend)),
         options(std::move(session_options)),
         has_explicit_owner(is_owner_explicit) {}
-  ~State() { stop(); }
 
-  [[nodiscard]] static Result<std::unique_ptr<LockSession>> open(std::unique_ptr<State> state);
   [[nodiscard]] Status open_owner();
-  // Stops the thread that renews the lease. on_lost is not called afterwards.
-  void stop();
+  // Stops the thread that renews the lease, and releases all locks. on_lost is not called
+  // afterwards.
+  void close();
   void renew_loop();
   // Returns true if a lock of this session was force-released since the last call. `broken_count`
   // is the total number of the owner's force-released locks, as reported by the last lease renewal.
@@ -140,8 +167,12 @@ struct LockSession::State {
   // Sends the lock releases that no node has confirmed yet. If some remain, returns false and wakes
   // the lease renewal thread to retry them.
   [[nodiscard]] bool flush_releases();
+  void wake_renewer();
   // Acquires or upgrades the locks that `request` requests, and returns the fencing token.
   [[nodiscard]] Result<uint64_t> acquire(locks::AcquireRequest request);
+  // Like acquire(), but the wait must be within the limit of one request.
+  [[nodiscard]] Result<uint64_t> acquire_once(locks::AcquireRequest request);
+  void release(const SessionGrants::Grant& grant);
   [[nodiscard]] bool is_lost() const { return lost || Clock::now() >= lease_valid_until.load(); }
 
   std::unique_ptr<locks::LockBackend> backend;
@@ -150,7 +181,9 @@ struct LockSession::State {
   std::atomic<Clock::time_point> lease_valid_until = Clock::time_point();
   std::atomic<bool> lost = false;
   bool joined_existing_owner = false;  // the owner was created by another session (see `join`)
+  bool is_embedded = false;
   SessionGrants grants;
+  LockThreads threads;
   PendingReleases pending_releases{*backend, grants};
   uint64_t last_broken_count = 0;  // used only by the keeper thread
   std::mutex mutex;
@@ -159,5 +192,11 @@ struct LockSession::State {
   bool has_pending_releases = false;
   std::thread renewer;
 };
+
+namespace locks {
+
+[[nodiscard]] Status check_session_options(const LockSessionOptions& options);
+
+}  // namespace locks
 
 }  // namespace quorate

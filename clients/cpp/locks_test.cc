@@ -9,6 +9,7 @@
 #include <atomic>
 #include <ctime>
 #include <filesystem>
+#include <future>
 #include <thread>
 
 #include "clients/cpp/cluster_test.h"
@@ -78,7 +79,7 @@ TEST_F(RemoteLocks, a_lock_is_released_when_its_guard_is_destroyed) {
     token = held->token();
     EXPECT_EQ(b->acquire("x", kNow).status().code(), Code::kPreconditionFailed);
     EXPECT_EQ(b->acquire("x", {false, Duration::millis(50)}).status().code(), Code::kTimeout);
-    EXPECT_EQ(*a->holder("x"), std::pair(a->owner(), token));
+    EXPECT_EQ(*a->holder("x"), (LockHolder{a->owner(), token}));
   }
   EXPECT_EQ(a->holder("x").status().code(), Code::kNotFound);
   Result<LockGuard> held = b->acquire("x", kNow);
@@ -238,10 +239,10 @@ TEST_F(RemoteLocks, a_leader_resigns_and_the_next_one_has_a_greater_term) {
   Election two(*b, "leader");
   EXPECT_EQ(two.leader().status().code(), Code::kNotFound);
   const uint64_t term = *one.campaign();
-  EXPECT_TRUE(one.leads());
-  EXPECT_EQ(*two.leader(), std::pair(a->owner(), term));
+  EXPECT_TRUE(one.is_leader());
+  EXPECT_EQ(*two.leader(), (LockHolder{a->owner(), term}));
   EXPECT_FALSE(two.campaign(Duration::millis(50)).ok());
-  EXPECT_FALSE(two.leads());
+  EXPECT_FALSE(two.is_leader());
   one.resign();
   EXPECT_GT(*two.campaign(), term);
 }
@@ -286,14 +287,57 @@ TEST_F(RemoteLocks, a_write_with_a_stale_fencing_token_is_refused) {
     const Result<LockGuard> held = a->acquire("x");
     ASSERT_TRUE(held.ok());
     late = held->fence();
-    EXPECT_TRUE(client->set("k", "first", {.fence = &late}).wait().ok());
+    EXPECT_TRUE(client->put("k", "first", {.fence = late}).wait().ok());
   }
   const Result<LockGuard> held = b->acquire("x");
   ASSERT_TRUE(held.ok());
   const Fence newest = held->fence();
-  EXPECT_TRUE(client->set("k", "second", {.fence = &newest}).wait().ok());
-  EXPECT_EQ(client->set("k", "late", {.fence = &late}).wait().status().code(),
+  EXPECT_TRUE(client->put("k", "second", {.fence = newest}).wait().ok());
+  EXPECT_EQ(client->put("k", "late", {.fence = late}).wait().status().code(),
             Code::kPreconditionFailed);
+}
+
+TEST_F(RemoteLocks, the_fence_of_a_released_guard_is_refused_once_a_successor_has_written) {
+  const auto a = session();
+  const auto b = session();
+  Election former(*a, "x");
+  EXPECT_EQ(database_->put("k", "early", {.fence = former.fence()}).status().code(),
+            Code::kInvalidArgument);
+  ASSERT_TRUE(former.campaign().ok());
+  former.resign();
+  const Result<LockGuard> held = b->acquire("x");
+  ASSERT_TRUE(database_->put("k", "new", {.fence = held->fence()}).ok());
+  EXPECT_EQ(database_->put("k", "late", {.fence = former.fence()}).status().code(),
+            Code::kPreconditionFailed);
+}
+
+TEST_F(RemoteLocks, a_second_thread_does_not_get_a_lock_of_the_same_session) {
+  const auto a = session();
+  const auto acquire_in_thread = [&a] {
+    return std::async(std::launch::async, [&a] { return a->acquire("x", kNow).status(); }).get();
+  };
+  Result<LockGuard> held = a->acquire("x");
+  EXPECT_TRUE(a->acquire("x", kNow).ok());
+  EXPECT_EQ(acquire_in_thread().code(), Code::kInvalidArgument);
+  held->release();
+  EXPECT_EQ(acquire_in_thread(), Status());
+}
+
+TEST_F(RemoteLocks, destroying_a_session_releases_its_locks_and_marks_their_guards_as_lost) {
+  const auto owner = session({.owner = "worker"});
+  for (const LockSessionOptions& options :
+       {LockSessionOptions(), LockSessionOptions{.owner = "worker", .join = true}}) {
+    auto a = session(options);
+    const Result<LockGuard> held = a->acquire("x");
+    a.reset();
+    EXPECT_TRUE(held->lost());
+    EXPECT_EQ(owner->holder("x").status().code(), Code::kNotFound);
+  }
+}
+
+TEST_F(RemoteLocks, an_empty_owner_name_is_refused) {
+  EXPECT_EQ(session()->break_lock("x", "").status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(LockSession::connect(cluster_, {.owner = ""}).status().code(), Code::kInvalidArgument);
 }
 
 TEST_F(RemoteLocks, names_and_owners_are_binary_safe_and_domains_are_isolated) {
@@ -302,7 +346,7 @@ TEST_F(RemoteLocks, names_and_owners_are_binary_safe_and_domains_are_isolated) {
   const auto b = session({.owner = odd, .domain = 7});
   const Result<LockGuard> held = a->acquire(odd);
   ASSERT_TRUE(held.ok()) << held.status().to_string();
-  EXPECT_EQ(a->holder(odd)->first, odd);
+  EXPECT_EQ(a->holder(odd)->owner, odd);
   EXPECT_EQ(b->holder(odd).status().code(), Code::kNotFound);
   const Result<LockGuard> many = b->acquire_many({odd, "\xfe"});
   EXPECT_TRUE(many.ok()) << many.status().to_string();
@@ -321,7 +365,7 @@ TEST_F(RemoteLocks, an_owner_name_that_is_in_use_is_refused_unless_the_session_j
     EXPECT_EQ(entered->token(), held->token());
   }
   std::this_thread::sleep_for(std::chrono::seconds(2));  // longer than the lease of session b
-  EXPECT_EQ(a->holder("x")->first, "worker");
+  EXPECT_EQ(a->holder("x")->owner, "worker");
   EXPECT_FALSE(held->lost());
 }
 
@@ -389,7 +433,7 @@ TEST_F(RemoteLocks, a_session_is_not_served_by_another_cluster_at_its_address) {
 TEST_F(RemoteLocks, a_lock_waiter_keeps_its_queue_position_beyond_the_connection_idle_timeout) {
   const auto a = session();
   const auto c = session();
-  cluster_.silence_max = Duration::seconds(1);  // a wait may be silent for another 7 s
+  cluster_.read_timeout = Duration::seconds(1);  // a wait may be silent for another 7 s
   const auto b = session();
   Result<LockGuard> held = a->acquire("x");
   ASSERT_TRUE(held.ok());
@@ -417,6 +461,7 @@ TEST_F(RemoteLocks, a_client_that_is_suspended_for_longer_than_its_lease_loses_i
   EXPECT_FALSE(held->lost());
   slept = 601;
   EXPECT_TRUE(held->lost());
+  EXPECT_EQ(a->acquire("y").status().code(), Code::kLeaseLost);
 }
 
 TEST_F(RemoteLocks, a_session_renews_its_lease_and_expires_when_no_node_is_reachable) {
@@ -426,7 +471,7 @@ TEST_F(RemoteLocks, a_session_renews_its_lease_and_expires_when_no_node_is_reach
   const Result<LockGuard> held = a->acquire("x");
   std::this_thread::sleep_for(std::chrono::milliseconds(4'500));
   EXPECT_FALSE(a->lost());
-  EXPECT_EQ(a->holder("x")->first, a->owner());
+  EXPECT_EQ(a->holder("x")->owner, a->owner());
   database_.reset();
   for (int tries = 0; tries < 3'000 && notify_count == 0; ++tries) {
     std::this_thread::sleep_for(std::chrono::milliseconds(10));

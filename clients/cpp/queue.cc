@@ -53,11 +53,11 @@ Result<std::vector<uint64_t>> as_ids(Reply reply) {
   return ids;
 }
 
-Result<bool> as_configured(Reply reply) {
+Status as_configured(Reply reply) {
   if (reply.text != "OK") {
     return wire::unexpected_reply(reply);
   }
-  return true;
+  return Status::success();
 }
 
 Result<std::vector<QueuePartition>> as_partitions(Reply reply) {
@@ -83,8 +83,16 @@ wire::Words views_of(const std::vector<std::string>& words) { return {words.begi
 
 int queue_slot(std::string_view name) { return wire::kFirstQueueSlot + slot_of(name); }
 
-wire::WriteTarget queue_target(std::string_view name, const Fence* fence) {
-  return {name, fence, wire::kFirstQueueSlot};
+wire::WriteTarget queue_target(std::string_view name) { return {name, wire::kFirstQueueSlot}; }
+
+// The parts of a batch share one idempotency key and one timeout, and have no fence.
+bool may_batch(const WriteOptions& options) {
+  return !options.fence && !options.idempotency_key && !options.timeout;
+}
+
+// The queue service uses zero for "the setting of the queue".
+Duration duration_or_default(std::optional<Duration> duration) {
+  return wire::round_up_to_millis(duration.value_or(Duration()));
 }
 
 // Sends a QUEUE.PRODUCE or QUEUE.ACK that may become a part of a QUEUE.BATCH.
@@ -93,7 +101,7 @@ Pending<uint64_t> write_batchable(wire::ClientCore& core, const wire::Words& wor
   const wire::RequestWithResult<uint64_t> call(wire::as_number<uint64_t>, core.timeout());
   const std::string_view name = words[1];
   call.request->slot = queue_slot(name);
-  wire::set_command(words, nullptr, core.next_idempotency_key(), *call.request);
+  wire::set_command(words, std::nullopt, core.next_idempotency_key(), *call.request);
   wire::allow_batching({"QUEUE.BATCH", std::string(name), verb}, {words.begin() + 2, words.end()},
                        *call.request);
   core.submit(call.request);
@@ -103,7 +111,8 @@ Pending<uint64_t> write_batchable(wire::ClientCore& core, const wire::Words& wor
 // Sends an Ack, a Nack or an Extend with the receipts of the messages.
 template <class V>
 Pending<uint64_t> send_receipts(wire::ClientCore& core, V command,
-                                std::span<const QueueMessage> messages, const Fence* fence) {
+                                std::span<const QueueMessage> messages,
+                                const WriteOptions& options) {
   for (const QueueMessage& message : messages) {
     const Result<queue::Receipt> receipt = queue::Receipt::parse(message.receipt);
     if (!receipt.ok()) {
@@ -112,22 +121,23 @@ Pending<uint64_t> send_receipts(wire::ClientCore& core, V command,
     command.receipts.push_back(*receipt);
   }
   const std::vector<std::string> words = queue_words(command);
-  if (std::same_as<V, queue::Ack> && fence == nullptr && !messages.empty()) {
+  if (std::same_as<V, queue::Ack> && may_batch(options) && !messages.empty()) {
     return write_batchable(core, views_of(words), "ACK");
   }
-  return wire::send_write(core, views_of(words), queue_target(command.queue, fence),
-                          wire::as_number<uint64_t>);
+  return wire::send_write<uint64_t>(core, views_of(words), queue_target(command.queue), options,
+                                    wire::as_number<uint64_t>);
 }
 
-// The state of one receive() call. A request that does not wait uses the shared connection, and a
+// The state of one consume() call. A request that does not wait uses the shared connection, and a
 // blocking request has a dedicated one.
-class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
+class ConsumeCall : public std::enable_shared_from_this<ConsumeCall> {
  public:
-  ReceiveCall(wire::ClientCore& core, std::string_view name, const ReceiveOptions& options)
+  ConsumeCall(wire::ClientCore& core, std::string_view name, const ConsumeOptions& options)
       : core_(core),
         key_slot_(queue_slot(name)),
-        words_(queue_words(queue::Consume{name, options.limit, options.lease})),
-        fence_(options.fence == nullptr ? Fence() : *options.fence),
+        words_(
+            queue_words(queue::Consume{name, options.limit, duration_or_default(options.lease)})),
+        fence_(options.fence),
         deadline_(wire::deadline_after(options.wait)) {}
 
   void send_consume(std::chrono::milliseconds remaining_wait,
@@ -153,7 +163,9 @@ class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
     if (wait.count() != 0) {
       words.insert(words.end(), {"WAIT", millis});
     }
-    wire::set_command(words, fence_.lock.empty() ? nullptr : &fence_, {}, *request);
+    wire::set_command(words, fence_, {}, *request);
+    // A lost delivery is repeated, but an acknowledgement stays in effect.
+    request->is_write = !ack.empty();
     core_.submit(request);
   }
 
@@ -172,23 +184,29 @@ class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
   wire::ClientCore& core_;
   const int key_slot_;
   const std::vector<std::string> words_;
-  const Fence fence_;
+  const std::optional<Fence> fence_;
   const wire::Time deadline_;
 };
 
 }  // namespace
 
 // QUEUE.PRODUCE takes one message: its body, followed by its other fields as options.
-Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options) {
-  queue::Produce::Message message{.key = options.key,
+Pending<uint64_t> Queue::produce(std::string_view body, const ProduceOptions& options) {
+  const Status status = wire::first_error({wire::require_not_empty("key", options.key),
+                                           wire::require_not_empty("id", options.id),
+                                           wire::require_positive("ttl", options.ttl)});
+  if (!status.ok()) {
+    return wire::failed_call<uint64_t>(status);
+  }
+  const std::string key = options.key.value_or("");
+  const std::string id = options.id.value_or("");
+  queue::Produce::Message message{.key = key,
                                   .priority = options.priority,
-                                  .delay = options.delay,
-                                  .ttl = options.ttl,
-                                  .dedup_id = options.id};
-  if (options.headers != nullptr) {
-    for (const auto& [name, value] : *options.headers) {
-      message.headers.push_back({name, value});
-    }
+                                  .delay = wire::round_up_to_millis(options.delay),
+                                  .ttl = duration_or_default(options.ttl),
+                                  .dedup_id = id};
+  for (const auto& [name, value] : options.headers) {
+    message.headers.push_back({name, value});
   }
   wire::Words words = {"QUEUE.PRODUCE", name_, body};
   std::vector<std::string> owned_words;
@@ -197,60 +215,85 @@ Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options)
         client::to_redis_command("queue", queue::Produce::kVerb, client::RequestFields(message));
     words.insert(words.end(), owned_words.begin() + 1, owned_words.end());
   }
+  const WriteOptions write_options = wire::write_options_of(options);
   // A key or an id selects a partition, and a batch over several partitions could fail halfway.
-  if (options.fence == nullptr && options.key.empty() && options.id.empty()) {
+  if (may_batch(write_options) && !options.key && !options.id) {
     return write_batchable(*client_.core_, words, "PRODUCE");
   }
-  return wire::send_write(*client_.core_, words, queue_target(name_, options.fence),
-                          wire::as_number<uint64_t>);
+  return wire::send_write<uint64_t>(*client_.core_, words, queue_target(name_), write_options,
+                                    wire::as_number<uint64_t>);
 }
 
-Pending<std::vector<uint64_t>> Queue::send_many(const std::vector<std::string>& bodies,
-                                                const Fence* fence) {
+Pending<std::vector<uint64_t>> Queue::produce_many(const std::vector<std::string>& bodies,
+                                                   const WriteOptions& options) {
   wire::Words words = {"QUEUE.PRODUCEMANY", name_};
   words.append_range(bodies);
-  return wire::send_write(*client_.core_, words, queue_target(name_, fence), as_ids);
+  return wire::send_write<std::vector<uint64_t>>(*client_.core_, words, queue_target(name_),
+                                                 options, as_ids);
 }
 
-Pending<Messages> Queue::receive(const ReceiveOptions& options) {
-  const auto receive_call = std::make_shared<ReceiveCall>(*client_.core_, name_, options);
-  if (options.ack == nullptr) {
-    receive_call->send_consume(
-        {});  // stays in order with the earlier calls on the shared connection
-  } else {
-    receive_call->send_consume(std::chrono::milliseconds(options.wait.millis()), *options.ack);
+Pending<Messages> Queue::consume(const ConsumeOptions& options) {
+  const Status status =
+      wire::first_error({wire::require_positive("limit", options.limit),
+                         wire::require_positive("lease", options.lease),
+                         wire::check_options(WriteOptions{.fence = options.fence})});
+  if (!status.ok()) {
+    return wire::failed_call<Messages>(status);
   }
-  return Pending<Messages>(receive_call->slot);
+  const auto call = std::make_shared<ConsumeCall>(*client_.core_, name_, options);
+  if (options.ack == nullptr) {
+    call->send_consume({});  // stays in order with the earlier calls on the shared connection
+  } else {
+    call->send_consume(std::chrono::milliseconds(options.wait.millis()), *options.ack);
+  }
+  return Pending<Messages>(call->slot);
 }
 
-Pending<uint64_t> Queue::ack(const Messages& messages, const Fence* fence) {
-  return send_receipts(*client_.core_, queue::Ack{name_}, messages, fence);
+Pending<uint64_t> Queue::ack(const Messages& messages, const WriteOptions& options) {
+  return send_receipts(*client_.core_, queue::Ack{name_}, messages, options);
 }
 
-Pending<uint64_t> Queue::ack(const QueueMessage& message, const Fence* fence) {
-  return send_receipts(*client_.core_, queue::Ack{name_}, {&message, 1}, fence);
+Pending<uint64_t> Queue::ack(const QueueMessage& message, const WriteOptions& options) {
+  return send_receipts(*client_.core_, queue::Ack{name_}, {&message, 1}, options);
 }
 
-Pending<uint64_t> Queue::nack(const Messages& messages, Duration delay, const Fence* fence) {
-  return send_receipts(*client_.core_, queue::Nack{.queue = name_, .delay = delay}, messages,
-                       fence);
+Pending<uint64_t> Queue::nack(const Messages& messages, Duration delay,
+                              const WriteOptions& options) {
+  const queue::Nack command{.queue = name_, .delay = wire::round_up_to_millis(delay)};
+  return send_receipts(*client_.core_, command, messages, options);
 }
 
-Pending<uint64_t> Queue::extend(const Messages& messages, Duration lease, const Fence* fence) {
-  return send_receipts(*client_.core_, queue::Extend{.queue = name_, .lease = lease}, messages,
-                       fence);
+Pending<uint64_t> Queue::extend(const Messages& messages, std::optional<Duration> lease,
+                                const WriteOptions& options) {
+  if (Status status = wire::require_positive("lease", lease); !status.ok()) {
+    return wire::failed_call<uint64_t>(std::move(status));
+  }
+  const queue::Extend command{.queue = name_, .lease = duration_or_default(lease)};
+  return send_receipts(*client_.core_, command, messages, options);
 }
 
-Pending<bool> Queue::configure(const QueueSettings& settings) {
+Pending<void> Queue::configure(const QueueSettings& settings) {
+  const Status status =
+      wire::first_error({wire::require_positive("partitions", settings.partitions),
+                         wire::require_positive("lease", settings.lease),
+                         wire::require_positive("deliveries_max", settings.deliveries_max),
+                         wire::require_positive("ttl", settings.ttl),
+                         wire::require_positive("messages_max", settings.messages_max)});
+  if (!status.ok()) {
+    return wire::failed_call<void>(status);
+  }
+  const auto encode_ttl = [](Duration ttl) {
+    return ttl >= Duration::max() ? Duration() : wire::round_up_to_millis(ttl);
+  };
   const queue::Configure verb{.queue = name_,
-                              .lease = settings.lease,
-                              .deliveries_max = settings.deliveries_max,
-                              .ttl = settings.ttl,
-                              .messages_max = settings.messages_max,
+                              .lease = settings.lease.transform(wire::round_up_to_millis),
+                              .deliveries_max = wire::encode_limit(settings.deliveries_max),
+                              .ttl = settings.ttl.transform(encode_ttl),
+                              .messages_max = wire::encode_limit(settings.messages_max),
                               .paused = settings.paused,
                               .partitions = settings.partitions};
-  return wire::send_write(*client_.core_, views_of(queue_words(verb)), queue_target(name_, nullptr),
-                          as_configured);
+  return wire::send_write<void>(*client_.core_, views_of(queue_words(verb)), queue_target(name_),
+                                {}, as_configured);
 }
 
 Pending<std::vector<QueuePartition>> Queue::partitions() {

@@ -21,14 +21,14 @@ TEST_F(ClusterTest, the_queue_client_encodes_commands_and_decodes_their_replies)
   Queue jobs(*client, "jobs");
   const QueueHeaders headers = {{"type", "image"}, {"size", std::string("\0\xff", 2)}};
   const uint64_t first =
-      jobs.send("resize", {.key = "k", .id = "1", .priority = 3, .headers = &headers})
+      jobs.produce("resize", {.key = "k", .id = "1", .priority = 3, .headers = headers})
           .wait()
           .value();
-  EXPECT_EQ(jobs.send("resize", {.key = "k", .id = "1"}).wait().value(), first) << "it is known";
-  EXPECT_EQ(jobs.send_many({"a", "b", ""}).wait().value(),
+  EXPECT_EQ(jobs.produce("resize", {.key = "k", .id = "1"}).wait().value(), first) << "it is known";
+  EXPECT_EQ(jobs.produce_many({"a", "b", ""}).wait().value(),
             (std::vector<uint64_t>{first + 1, first + 2, first + 3}));
 
-  const Queue::Messages taken = jobs.receive({.limit = 10}).wait().value();
+  const Queue::Messages taken = jobs.consume({.limit = 10}).wait().value();
   ASSERT_EQ(taken.size(), 4u);
   const QueueMessage& message = taken.front();
   EXPECT_EQ(message.body, "resize");
@@ -43,11 +43,11 @@ TEST_F(ClusterTest, the_queue_client_encodes_commands_and_decodes_their_replies)
   EXPECT_EQ(jobs.ack(message).wait().value(), 1u);
   EXPECT_EQ(jobs.ack(message).wait().status().code(), Code::kLeaseLost);
   EXPECT_EQ(jobs.nack({taken[1], taken[2]}).wait().value(), 2u);
-  const Queue::Messages again = jobs.receive({.limit = 10}).wait().value();
+  const Queue::Messages again = jobs.consume({.limit = 10}).wait().value();
   ASSERT_EQ(again.size(), 2u);
   EXPECT_EQ(again[0].deliveries, 2u);
   EXPECT_EQ(jobs.ack({taken[3], again[0], again[1]}).wait().value(), 3u);
-  EXPECT_TRUE(jobs.receive().wait().value().empty());
+  EXPECT_TRUE(jobs.consume().wait().value().empty());
 }
 
 // Runs `start` on the client's I/O thread, so that the calls that it starts are batched.
@@ -57,7 +57,6 @@ Task<> start_together(Client& client, std::function<void()> start) {
     (void)co_await client.get("any");
   }
   start();
-  co_return true;
 }
 
 TEST_F(ClusterTest, batched_queue_calls_keep_their_order_and_their_own_results) {
@@ -65,42 +64,53 @@ TEST_F(ClusterTest, batched_queue_calls_keep_their_order_and_their_own_results) 
   Queue jobs(*client, "batched");
   ASSERT_TRUE(jobs.configure({.messages_max = 4}).wait().ok());
   std::vector<Pending<uint64_t>> calls;
-  start_together(*client, [&] {
-    calls = {jobs.send("a"), jobs.send("b", {.key = "k"}), jobs.send("x", {.priority = 10}),
-             jobs.send("c")};
-  }).wait();
+  EXPECT_TRUE(start_together(*client,
+                             [&] {
+                               calls = {jobs.produce("a"), jobs.produce("b", {.key = "k"}),
+                                        jobs.produce("x", {.priority = 10}), jobs.produce("c")};
+                             })
+                  .wait()
+                  .ok());
   EXPECT_EQ(calls[0].wait().value(), 1u);
   EXPECT_EQ(calls[1].wait().value(), 2u);
   EXPECT_EQ(calls[2].wait().status().code(), Code::kInvalidArgument);
   EXPECT_EQ(calls[3].wait().value(), 3u);
-  start_together(*client, [&] { calls = {jobs.send("d"), jobs.send("too many")}; }).wait();
+  EXPECT_TRUE(
+      start_together(*client, [&] { calls = {jobs.produce("d"), jobs.produce("too many")}; })
+          .wait()
+          .ok());
   EXPECT_EQ(calls[0].wait().value(), 4u);
   EXPECT_EQ(calls[1].wait().status().code(), Code::kResourceExhausted);
 
-  const Queue::Messages taken = jobs.receive({.limit = 3}).wait().value();
+  const Queue::Messages taken = jobs.consume({.limit = 3}).wait().value();
   EXPECT_EQ(taken.at(1).key, "k");
-  start_together(*client, [&] {
-    calls = {jobs.ack(taken[0]), jobs.ack(taken[0]), jobs.ack({taken[0], taken[1]})};
-  }).wait();
+  EXPECT_TRUE(
+      start_together(
+          *client,
+          [&] { calls = {jobs.ack(taken[0]), jobs.ack(taken[0]), jobs.ack({taken[0], taken[1]})}; })
+          .wait()
+          .ok());
   EXPECT_EQ(calls[0].wait().value(), 1u);
   EXPECT_EQ(calls[1].wait().status().code(), Code::kLeaseLost);
   EXPECT_EQ(calls[2].wait().value(), 1u);
 
-  const auto last = jobs.receive({.wait = Duration::seconds(9), .ack = &taken}).wait().value();
+  const auto last = jobs.consume({.wait = Duration::seconds(9), .ack = &taken}).wait().value();
   EXPECT_EQ(last.at(0).body, "d");
-  EXPECT_TRUE(jobs.receive({.wait = Duration::millis(20), .ack = &last}).wait().value().empty());
+  EXPECT_TRUE(jobs.consume({.wait = Duration::millis(20), .ack = &last}).wait().value().empty());
   EXPECT_EQ(jobs.partitions().wait().value().at(0).in_flight, 0u);
 }
 
 TEST_F(ClusterTest, a_later_send_does_not_overtake_a_refused_batch) {
   const auto client = Client::connect({.nodes = nodes_}).value();
   Queue jobs(*client, "ordered");
-  ASSERT_TRUE(jobs.send("first").wait().ok());
+  ASSERT_TRUE(jobs.produce("first").wait().ok());
   std::vector<Pending<uint64_t>> calls;
-  start_together(*client, [&] {
-    calls = {jobs.send("a"), jobs.send("invalid", {.priority = 10})};
-  }).wait();
-  EXPECT_EQ(jobs.send("b", {.key = "k"}).wait().value(), 3u);
+  EXPECT_TRUE(
+      start_together(
+          *client, [&] { calls = {jobs.produce("a"), jobs.produce("invalid", {.priority = 10})}; })
+          .wait()
+          .ok());
+  EXPECT_EQ(jobs.produce("b", {.key = "k"}).wait().value(), 3u);
   EXPECT_EQ(calls[0].wait().value(), 2u);
 }
 
@@ -108,11 +118,11 @@ TEST_F(ClusterTest, a_blocking_consume_does_not_block_other_calls_of_the_client)
   const auto client = Client::connect({.nodes = nodes_}).value();
   Queue jobs(*client, "jobs");
   const auto begun = Clock::now();
-  EXPECT_TRUE(jobs.receive({.wait = Duration::millis(50)}).wait().value().empty());
+  EXPECT_TRUE(jobs.consume({.wait = Duration::millis(50)}).wait().value().empty());
   EXPECT_GE(Clock::now() - begun, std::chrono::milliseconds(50));
 
-  Pending<Queue::Messages> waiting = jobs.receive({.wait = Duration::seconds(30)});
-  const uint64_t id = jobs.send("now").wait().value();  // not blocked by the pending receive
+  Pending<Queue::Messages> waiting = jobs.consume({.wait = Duration::seconds(30)});
+  const uint64_t id = jobs.produce("now").wait().value();  // not blocked by the pending receive
   const Queue::Messages taken = waiting.wait().value();
   ASSERT_EQ(taken.size(), 1u);
   EXPECT_EQ(taken[0].id, id);
@@ -126,7 +136,7 @@ TEST_F(ClusterTest, queue_client_splits_a_queue_and_sees_its_partitions) {
   std::set<std::string> sent;
   for (int key = 0; key < 20; ++key) {
     const std::string name = std::to_string(key);
-    ASSERT_TRUE(jobs.send(name, {.key = name}).wait().ok());
+    ASSERT_TRUE(jobs.produce(name, {.key = name}).wait().ok());
     sent.insert(name);
   }
   EXPECT_EQ(Queue(*client, "none").partitions().wait().status().code(), Code::kNotFound);
@@ -137,14 +147,14 @@ TEST_F(ClusterTest, queue_client_splits_a_queue_and_sees_its_partitions) {
   EXPECT_GT(partitions[0].waiting, 0u);
   EXPECT_GT(partitions[1].waiting, 0u);
   while (!sent.empty()) {
-    const Queue::Messages taken = jobs.receive({.limit = 50}).wait().value();
+    const Queue::Messages taken = jobs.consume({.limit = 50}).wait().value();
     ASSERT_FALSE(taken.empty());
     EXPECT_EQ(jobs.ack(taken).wait().value(), taken.size());
     for (const QueueMessage& message : taken) {
       EXPECT_EQ(sent.erase(message.body), 1u);
     }
   }
-  EXPECT_EQ(jobs.configure({.partitions = 3}).wait().status().code(), Code::kPreconditionFailed);
+  EXPECT_EQ(jobs.configure({.partitions = 3}).wait().code(), Code::kPreconditionFailed);
 }
 
 // Once a client has used a fence with a larger token, requests of earlier holders are rejected.
@@ -153,12 +163,13 @@ TEST_F(ClusterTest, a_queue_call_with_a_stale_fencing_token_is_refused) {
   Queue jobs(*client, "jobs");
   const Fence older{"worker", 7};
   const Fence newer{"worker", 8};
-  EXPECT_TRUE(jobs.send_many({"a", "b"}).wait().ok());
-  const Queue::Messages taken = jobs.receive({.fence = &older}).wait().value();
+  EXPECT_TRUE(jobs.produce_many({"a", "b"}).wait().ok());
+  const Queue::Messages taken = jobs.consume({.fence = older}).wait().value();
   ASSERT_EQ(taken.size(), 1u);
-  EXPECT_EQ(jobs.receive({.fence = &newer}).wait().value().size(), 1u);
-  EXPECT_EQ(jobs.ack(taken, &older).wait().status().code(), Code::kPreconditionFailed);
-  EXPECT_EQ(jobs.receive({.fence = &older}).wait().status().code(), Code::kPreconditionFailed);
+  EXPECT_EQ(jobs.consume({.fence = newer}).wait().value().size(), 1u);
+  EXPECT_EQ(jobs.consume({.fence = Fence()}).wait().status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(jobs.ack(taken, {.fence = older}).wait().status().code(), Code::kPreconditionFailed);
+  EXPECT_EQ(jobs.consume({.fence = older}).wait().status().code(), Code::kPreconditionFailed);
 }
 
 TEST_F(ClusterTest, the_queue_client_loses_no_message_while_nodes_restart) {
@@ -168,7 +179,7 @@ TEST_F(ClusterTest, the_queue_client_loses_no_message_while_nodes_restart) {
   std::thread producer([&] {
     for (uint64_t number = 0; number < kMessages; ++number) {
       const std::string text = std::to_string(number);
-      const Result<uint64_t> sent = jobs.send(text, {.id = text}).wait();
+      const Result<uint64_t> sent = jobs.produce(text, {.id = text}).wait();
       EXPECT_TRUE(sent.ok()) << sent.status().to_string();
     }
   });
@@ -183,7 +194,7 @@ TEST_F(ClusterTest, the_queue_client_loses_no_message_while_nodes_restart) {
   const auto end = Clock::now() + std::chrono::seconds(100);
   while (received.size() < kMessages && Clock::now() < end) {
     const Result<Queue::Messages> taken =
-        jobs.receive({.limit = 32, .lease = Duration::seconds(2), .wait = Duration::seconds(3)})
+        jobs.consume({.limit = 32, .lease = Duration::seconds(2), .wait = Duration::seconds(3)})
             .wait();
     if (!taken.ok() || taken->empty()) {
       continue;

@@ -125,9 +125,13 @@ class RemoteWatch final : public Watch::State, public wire::PushReceiver {
 
 }  // namespace
 
-Pending<std::unique_ptr<Watch>> Client::watch(std::string_view prefix, std::string_view after) {
+Pending<std::unique_ptr<Watch>> Client::watch(const WatchOptions& options) {
+  if (Status status = wire::check_options(options); !status.ok()) {
+    return wire::failed_call<std::unique_ptr<Watch>>(std::move(status));
+  }
+  const std::string prefix = options.prefix.value_or("");
   auto start_slot = std::make_shared<Pending<std::unique_ptr<Watch>>::Slot>();
-  const auto state = std::make_shared<RemoteWatch>(prefix, after, start_slot);
+  const auto state = std::make_shared<RemoteWatch>(prefix, options.after.value_or(""), start_slot);
   const auto request = std::make_shared<wire::Request>();
   request->slot = core_->slot_for_prefix(prefix);
   request->deadline = wire::deadline_after(core_->timeout());

@@ -1,16 +1,15 @@
-# For programs outside of this tree: libquorate.a with all that an embedded node links, the public
-# headers, and those of base, which the public ones refer to.
-add_library(quorate-archive STATIC)
-quorate_link(quorate-archive clients/embedded)
-target_sources(quorate-archive PRIVATE $<TARGET_OBJECTS:boost>)
-# The archive contains Lua, with its calls of strcoll() already redirected (see
-# src/redis/lua/sandbox.cc). In the link of a user's program, --wrap would not affect a shared Lua,
-# and would redirect the program's own calls.
-add_custom_command(OUTPUT lua.o VERBATIM
-  COMMAND ${CMAKE_CXX_COMPILER} -r -nostdlib -o lua.o -Wl,--wrap=strcoll -Wl,--whole-archive
-          -l:liblua5.1-bitop.a -l:liblua5.1.a -Wl,--no-whole-archive)
-target_sources(quorate-archive PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/lua.o)
-set_target_properties(quorate-archive PROPERTIES OUTPUT_NAME quorate
+# For programs outside of this tree: libquorate.a with all that an embedded node links, and the
+# public headers.
+add_library(quorate-objects STATIC EXCLUDE_FROM_ALL)
+quorate_link(quorate-objects clients/embedded)
+target_sources(quorate-objects PRIVATE $<TARGET_OBJECTS:boost>)
+add_custom_command(OUTPUT quorate.o VERBATIM DEPENDS quorate-objects prelink.cmake
+  COMMAND ${CMAKE_COMMAND} -DCXX=${CMAKE_CXX_COMPILER} -DNM=${CMAKE_NM} -DOBJCOPY=${CMAKE_OBJCOPY}
+          -DARCHIVE=$<TARGET_FILE:quorate-objects> -P ${CMAKE_CURRENT_SOURCE_DIR}/prelink.cmake)
+add_library(quorate-archive STATIC ${CMAKE_CURRENT_BINARY_DIR}/quorate.o)
+target_link_libraries(quorate-archive INTERFACE OpenSSL::SSL OpenSSL::Crypto zlib zstd uring
+                      Threads::Threads)
+set_target_properties(quorate-archive PROPERTIES OUTPUT_NAME quorate LINKER_LANGUAGE CXX
                       ARCHIVE_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR})
 add_dependencies(tests quorate-archive)
 
@@ -25,5 +24,3 @@ install(FILES ${package}/quorate.pc DESTINATION lib/pkgconfig COMPONENT embedded
 install(FILES ${package}/quorateConfig.cmake ${package}/quorateConfigVersion.cmake
         DESTINATION lib/cmake/quorate COMPONENT embedded)
 install(DIRECTORY ../include/quorate DESTINATION include COMPONENT embedded)
-install(DIRECTORY ${CMAKE_SOURCE_DIR}/src/base DESTINATION include/quorate/internal COMPONENT embedded
-        FILES_MATCHING PATTERN "*.h")

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "quorate/cache.h"
 
-#include <future>
 #include <utility>
 
 #include "clients/embedded/host.h"
@@ -16,6 +15,17 @@ namespace {
 
 uint64_t count_of(const cached::CountResult& answer) { return answer.count; }
 
+Status check_cache_options(const CacheOptions& options) {
+  return wire::first_error({wire::require_positive("ttl", options.ttl),
+                            wire::require_positive("lease", options.lease),
+                            wire::require_positive("timeout", options.timeout)});
+}
+
+// The cache service uses zero for "the default of the region".
+Duration ttl_of(const CacheOptions& options) {
+  return wire::round_up_to_millis(options.ttl.value_or(Duration()));
+}
+
 }  // namespace
 
 struct Cache::State {
@@ -29,20 +39,44 @@ struct Cache::State {
   template <class T, class V, class Convert>
   [[nodiscard]] Result<T> call(const V& verb, const verb::CallOptions& options,
                                Convert convert) const {
-    std::promise<Result<T>> promise;
-    host->post([&] {
-      host->runtime().services().api_of<service::cache::Verbs>().call(
-          verb, options,
-          [&promise, &convert](const Result<typename V::Answer>& answer,
-                               const state::AnswerOrigin&) {
-            if (answer.ok()) {
-              promise.set_value(Result<T>(convert(*answer)));
-            } else {
-              promise.set_value(answer.status());
-            }
-          });
+    return start_and_wait<T>([&](Database::Done<T> done) {
+      host->post([&, done = std::move(done)]() mutable {
+        host->runtime().services().api_of<service::cache::Verbs>().call(
+            verb, options,
+            adapt_callback<T>(std::move(done),
+                              [&convert](const typename V::Answer& answer,
+                                         const state::AnswerOrigin&) { return convert(answer); }));
+      });
     });
-    return promise.get_future().get();
+  }
+
+  // Gives up the right to load a key, so that the next caller need not wait for its lease.
+  void abandon_load(std::string_view key, uint64_t load_token) const {
+    const kv::Delete command{
+        region.keyspace, key, {kv::WriteCondition::Kind::kModRevision, load_token}};
+    (void)start_and_wait<bool>([&](Database::Done<bool> done) {
+      host->post([&, done = std::move(done)]() mutable {
+        host->runtime().kv().write(
+            command, {},
+            adapt_callback<bool>(std::move(done), [](const auto&, const auto&) { return true; }));
+      });
+    });
+  }
+
+  // Calls `load`, and abandons the load if it fails or throws.
+  [[nodiscard]] Result<std::string> run_loader(
+      std::string_view key, uint64_t load_token,
+      const std::function<Result<std::string>()>& load) const {
+    try {
+      Result<std::string> value = load();
+      if (!value.ok()) {
+        abandon_load(key, load_token);
+      }
+      return value;
+    } catch (...) {
+      abandon_load(key, load_token);
+      throw;
+    }
   }
 };
 
@@ -51,24 +85,24 @@ Cache::~Cache() = default;
 
 Result<std::unique_ptr<Cache>> Database::cache(std::string region) {
   const std::shared_ptr<Host>& host = state_->host;
-  std::promise<Result<cached::Region>> found;
-  host->post([&] {
-    host->runtime().services().api_of<service::cache::Verbs>().find_region(
-        region, [&found](const Status& status, const cached::Region& region_info) {
-          if (status.ok()) {
-            found.set_value(region_info);
-          } else {
-            found.set_value(status);
-          }
+  RETURN_IF_ERROR(wire::require_not_empty("region", region));
+  Result<cached::Region> region_info =
+      start_and_wait<cached::Region>([&](Done<cached::Region> done) {
+        host->post([&, done = std::move(done)]() mutable {
+          host->runtime().services().api_of<service::cache::Verbs>().find_region(
+              region,
+              [done = std::move(done)](const Status& status, const cached::Region& found) mutable {
+                done(status.ok() ? Result<cached::Region>(found) : Result<cached::Region>(status));
+              });
         });
-  });
-  Result<cached::Region> region_info = found.get_future().get();
+      });
   RETURN_IF_ERROR(region_info);
   return std::unique_ptr<Cache>(new Cache(std::make_unique<Cache::State>(Cache::State{
       host, std::move(region), std::move(*region_info), host->runtime().local_cache()})));
 }
 
 Result<Cache::Value> Cache::get(std::string_view key) {
+  RETURN_IF_ERROR(wire::check_may_block());
   thread_local std::string scratch;
   std::string value;
   cached::PeekResult peeked = cached::peek(state_->cache, state_->region, key, scratch, value);
@@ -94,12 +128,13 @@ Result<Cache::Value> Cache::get(std::string_view key) {
 
 Result<uint64_t> Cache::put(std::string_view key, std::string_view value,
                             const CacheOptions& options) {
-  return state_->call<uint64_t>(cached::Put{state_->name, key, value, options.ttl},
+  RETURN_IF_ERROR(check_cache_options(options));
+  return state_->call<uint64_t>(cached::Put{state_->name, key, value, ttl_of(options)},
                                 {.timeout = options.timeout},
                                 [](const cached::PutResult& written) { return written.version; });
 }
 
-Result<bool> Cache::remove(std::string_view key) {
+Result<bool> Cache::delete_key(std::string_view key) {
   return state_->call<bool>(cached::Delete{state_->name, {key}}, {},
                             [](const cached::CountResult& removed) { return removed.count != 0; });
 }
@@ -118,7 +153,8 @@ Result<std::optional<CacheEntry>> Cache::get_entry(std::string_view key) {
 
 Result<bool> Cache::cas(std::string_view key, std::string_view value, uint64_t version,
                         const CacheOptions& options) {
-  return state_->call<bool>(cached::Cas{state_->name, key, value, version, options.ttl},
+  RETURN_IF_ERROR(check_cache_options(options));
+  return state_->call<bool>(cached::Cas{state_->name, key, value, version, ttl_of(options)},
                             {.timeout = options.timeout},
                             [](const cached::CasResult& answer) { return answer.swapped; });
 }
@@ -141,9 +177,10 @@ Result<std::vector<Cache::Value>> Cache::get_many(const Keys& keys) {
 }
 
 Result<uint64_t> Cache::put_many(const Pairs& pairs, const CacheOptions& options) {
+  RETURN_IF_ERROR(check_cache_options(options));
   cached::PutMany verb{state_->name, {}};
   for (const auto& [key, value] : pairs) {
-    verb.items.push_back({key, value, options.ttl});
+    verb.items.push_back({key, value, ttl_of(options)});
   }
   if (pairs.empty()) {
     return 0;
@@ -151,7 +188,7 @@ Result<uint64_t> Cache::put_many(const Pairs& pairs, const CacheOptions& options
   return state_->call<uint64_t>(verb, {.timeout = options.timeout}, count_of);
 }
 
-Result<uint64_t> Cache::remove_many(const Keys& keys) {
+Result<uint64_t> Cache::delete_many(const Keys& keys) {
   if (keys.empty()) {
     return 0;
   }
@@ -185,6 +222,7 @@ Result<std::string> Cache::get_or_load(std::string_view key,
     Value value;
     uint64_t attempt_id = 0;
   };
+  RETURN_IF_ERROR(check_cache_options(options));
   const os::Clock clock;
   const Instant deadline = clock.now() + options.timeout;
   while (clock.now() < deadline) {
@@ -210,11 +248,11 @@ Result<std::string> Cache::get_or_load(std::string_view key,
     if (load_result->attempt_id == 0) {
       break;  // another client was still loading the key at the deadline
     }
-    Result<std::string> value = load();
+    Result<std::string> value = state_->run_loader(key, load_result->attempt_id, load);
     RETURN_IF_ERROR(value);
     const Result<uint64_t> stored = state_->call<uint64_t>(
         cached::CompleteLoad{state_->name, key, *value,
-                             cached::LoadAttemptId(load_result->attempt_id), options.ttl},
+                             cached::LoadAttemptId(load_result->attempt_id), ttl_of(options)},
         {}, [](const cached::PutResult& written) { return written.version; });
     if (stored.status().code() != Code::kPreconditionFailed) {
       if (!stored.ok()) {

@@ -53,13 +53,22 @@ TEST_F(EmbeddedCache, values_can_be_read_written_and_loaded) {
   }
   EXPECT_TRUE(nodes_[0]->put("k", "2").ok());
   EXPECT_EQ(**cache.get("k"), "2") << "written as a key";
-  EXPECT_TRUE(*cache.remove("k"));
-  EXPECT_FALSE(*cache.remove("k"));
+  EXPECT_TRUE(*cache.delete_key("k"));
+  EXPECT_FALSE(*cache.delete_key("k"));
   int loads = 0;
   const auto load = [&loads] { return Result<std::string>("loaded " + std::to_string(++loads)); };
   EXPECT_EQ(*cache.get_or_load("k", load), "loaded 1");
   EXPECT_EQ(*cache.get_or_load("k", load), "loaded 1");
   EXPECT_EQ(nodes_[0]->cache("nowhere").status().code(), Code::kNotFound);
+}
+
+TEST_F(EmbeddedCache, a_key_can_be_loaded_again_immediately_after_its_loader_has_failed) {
+  open(1);
+  const CacheOptions options = {.lease = std::chrono::hours(1)};
+  const auto fail = [] { return Result<std::string>(Status(Code::kInternal, "no database")); };
+  for (int time = 0; time < 2; ++time) {
+    EXPECT_EQ(caches_[0]->get_or_load("k", fail, options).status().code(), Code::kInternal);
+  }
 }
 
 TEST_F(EmbeddedCache, every_cache_operation_is_supported) {
@@ -79,7 +88,7 @@ TEST_F(EmbeddedCache, every_cache_operation_is_supported) {
   EXPECT_EQ(*cache.invalidate("p/"), 2u);
   EXPECT_FALSE(cache.get("p/1")->has_value());
   EXPECT_EQ(cache.invalidate("").status().code(), Code::kInvalidArgument);
-  EXPECT_EQ(*cache.remove_many({"q", "a", "none"}), 2u);
+  EXPECT_EQ(*cache.delete_many({"q", "a", "none"}), 2u);
   EXPECT_TRUE(cache.get_many({})->empty());
 
   const std::vector<CacheUsage> nodes = *cache.stats();

@@ -11,8 +11,6 @@
 
 #include "clients/embedded/host.h"
 #include "server/admin.h"
-#include "service/lock/api.h"
-#include "service/lock/state.h"
 
 namespace quorate {
 namespace {
@@ -37,6 +35,7 @@ Result<uint16_t> free_port() {
 }
 
 Result<server::Config> config_of(const DatabaseOptions& options) {
+  RETURN_IF_ERROR(wire::require_not_empty("directory", options.directory));
   server::ConfigSources sources;
   const auto set = [&sources](std::string_view key, const std::string& value) {
     sources.arguments.push_back(server::flag_of(key));
@@ -69,6 +68,8 @@ Result<std::unique_ptr<Database>> Database::open(const DatabaseOptions& options)
 
 Result<std::vector<std::unique_ptr<Database>>> Database::open_cluster(
     const DatabaseOptions& options, uint32_t nodes) {
+  RETURN_IF_ERROR(wire::require_not_empty("directory", options.directory));
+  RETURN_IF_ERROR(wire::require_positive("nodes", uint64_t{nodes}));
   std::vector<std::string> addresses;
   std::string members;
   for (uint32_t n = 1; n <= nodes; ++n) {
@@ -95,8 +96,8 @@ Result<std::vector<std::unique_ptr<Database>>> Database::open_cluster(
 }
 
 Status Database::wait_ready(Duration timeout) {
-  const auto deadline =
-      std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
+  RETURN_IF_ERROR(wire::check_may_block());
+  const auto deadline = std::chrono::steady_clock::now() + timeout.to_chrono();
   while (true) {
     std::promise<std::string> reason_promise;
     state_->host->post([&host = *state_->host, &reason_promise] {
@@ -112,12 +113,6 @@ Status Database::wait_ready(Duration timeout) {
     }
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
-}
-
-void Database::run_with_locks(UniqueFunction<void(service::lock::Api&)> action) {
-  state_->host->post([host = state_->host.get(), action = std::move(action)]() mutable {
-    action(host->runtime().services().api_of<service::lock::State>());
-  });
 }
 
 uint16_t Database::http_port() const { return state_->host->runtime().http_port(); }

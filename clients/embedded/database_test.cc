@@ -4,7 +4,9 @@
 
 #include <gtest/gtest.h>
 
+#include <csignal>
 #include <filesystem>
+#include <future>
 #include <thread>
 
 #include "clients/http/http_client.h"
@@ -38,7 +40,7 @@ TEST_F(Embedded, written_keys_survive_a_restart) {
     const std::unique_ptr<Database> database = open();
     EXPECT_EQ(database->put("greeting", "hello")->version, 1u);
     EXPECT_EQ(*database->put_many({{"a", "1"}, {"b", "2"}}), 2u);
-    EXPECT_TRUE(*database->remove("a"));
+    EXPECT_TRUE(*database->delete_key("a"));
     EXPECT_EQ(database->get("greeting")->value, "hello");
   }
   const std::unique_ptr<Database> database = open();
@@ -80,6 +82,27 @@ TEST_F(Embedded, many_asynchronous_writes_can_be_started_from_the_event_loop_thr
   EXPECT_TRUE(database->get("k999").ok());
 }
 
+TEST_F(Embedded, a_blocking_call_in_a_callback_fails_and_has_no_effect) {
+  const std::unique_ptr<Database> database = open();
+  const std::unique_ptr<Cache> cache = database->cache().value();
+  std::promise<std::vector<Code>> codes;
+  database->get_async("k", {}, [&](const Result<Entry>&) {
+    codes.set_value({database->put("k", "v").status().code(), database->get("k").status().code(),
+                     database->keyspaces().status().code(), database->scan({}).status().code(),
+                     database->wait_ready(Duration()).code(),
+                     cache->put("k", "v").status().code()});
+  });
+  EXPECT_EQ(codes.get_future().get(), std::vector(6, Code::kInvalidArgument));
+  EXPECT_EQ(database->get("k").status().code(), Code::kNotFound);
+}
+
+TEST_F(Embedded, opening_a_node_leaves_the_signal_handlers_unchanged) {
+  void (*const handler)(int) = [](int) {};
+  const auto original = std::signal(SIGPIPE, handler);
+  const std::unique_ptr<Database> database = open();
+  EXPECT_TRUE(std::signal(SIGPIPE, original) == handler);
+}
+
 TEST_F(Embedded, three_nodes_replicate_and_tolerate_the_loss_of_one) {
   Result<std::vector<std::unique_ptr<Database>>> opened =
       Database::open_cluster({.directory = directory_}, 3);
@@ -90,7 +113,7 @@ TEST_F(Embedded, three_nodes_replicate_and_tolerate_the_loss_of_one) {
   }
   EXPECT_TRUE(nodes[0]->put("k", "v").ok());
   EXPECT_EQ(nodes[1]->get("k")->value, "v");
-  EXPECT_EQ(nodes[2]->get("k", {.level = ReadLevel::kFollower})->value, "v");
+  EXPECT_EQ(nodes[2]->get("k", {.consistency = ReadConsistency::kFollower})->value, "v");
   nodes[0].reset();
   EXPECT_EQ(nodes[1]->get("k")->value, "v");
   EXPECT_TRUE(nodes[2]->put("k", "w", {.idempotency_key = "w"}).ok());

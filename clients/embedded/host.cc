@@ -5,6 +5,7 @@
 #include <mutex>
 #include <optional>
 #include <utility>
+
 #include "clients/cpp/changes.h"
 #include "clients/embedded/unlocking_reactor.h"
 #include "os/loop.h"
@@ -149,7 +150,8 @@ Result<std::shared_ptr<Host>> Host::start(server::Config config, LogSink log_sin
 
 // All objects of the node are created, used and destroyed on this thread.
 void Host::run(bool serves_http, std::promise<Status> open_status) {
-  os::ignore_broken_pipes();
+  os::block_sigpipe_in_this_thread();
+  wire::mark_event_loop_thread();
   server::NodeRuntime::Options options;
   options.http = serves_http;
   options.install_reactor = install_unlocking_reactor;
@@ -168,6 +170,8 @@ void Host::run(bool serves_http, std::promise<Status> open_status) {
 }
 
 Host::~Host() {
+  ASSERT(thread_.get_id() != std::this_thread::get_id(),
+         "a Database must not be destroyed in one of its callbacks");
   if (runtime_ != nullptr) {
     post([runtime = runtime_] { runtime->stop(); });
   }

@@ -14,6 +14,8 @@
 #include <thread>
 #include <utility>
 
+#include "clients/cpp/event_loop_thread.h"
+#include "clients/cpp/options.h"
 #include "coherence/lines.h"
 #include "kv/client/watches.h"
 #include "listener/poll_timer.h"
@@ -30,7 +32,7 @@ namespace quorate {
 // be used only on the node's thread.
 class LocalWatches {
  public:
-  using Done = UniqueFunction<void(Result<std::unique_ptr<Watch>>)>;
+  using Done = Database::Done<std::unique_ptr<Watch>>;
 
   // `loop` must have stopped before this object is destroyed. On destruction, the remaining watches
   // end with the error kUnavailable.
@@ -99,14 +101,47 @@ class Host {
   std::thread thread_;
 };
 
+// Calls `start(done)`, and returns the result that `done` receives. If the node stops and discards
+// `done`, the result is kUnknownOutcome.
+template <class T, class Start>
+Pending<T> start_pending(Start start) {
+  using Slot = std::shared_ptr<typename Pending<T>::Slot>;
+  struct Callback {
+    explicit Callback(Slot result_slot) : slot(std::move(result_slot)) {}
+    Callback(Callback&&) noexcept = default;
+    ~Callback() {
+      if (slot != nullptr) {
+        slot->fill(Status(Code::kUnknownOutcome, "the node has stopped"));
+      }
+    }
+    void operator()(Result<T> result) { std::exchange(slot, nullptr)->fill(std::move(result)); }
+    Slot slot;
+  };
+  const auto slot = std::make_shared<typename Pending<T>::Slot>();
+  start(Database::Done<T>(Callback(slot)));
+  return Pending<T>(slot);
+}
+
+// Like start_pending(), but waits for the result. Every blocking call must wait in this way, so
+// that it fails in a callback before it has any effect.
+template <class T, class Start>
+Result<T> start_and_wait(Start start) {
+  RETURN_IF_ERROR(wire::check_may_block());
+  return start_pending<T>(std::move(start)).wait();
+}
+
 struct Database::State {
   std::shared_ptr<Host> host;
   std::string keyspace = {};  // empty for the default keyspace
 
-  // Runs `action(api, keyspace, done)` on the node's thread. If the keyspace cannot be resolved,
-  // `done` gets the error instead.
+  // Runs `action(api, keyspace, done)` on the node's thread. If `validity`, the result of checking
+  // the call's options, is an error, or if the keyspace cannot be resolved, `done` gets the error
+  // instead.
   template <class T, class Action>
-  void run(Done<T> done, Action action) const {
+  void run(const Status& validity, Done<T> done, Action action) const {
+    if (!validity.ok()) {
+      return host->post([validity, done = std::move(done)]() mutable { done(validity); });
+    }
     host->post([host = host.get(), name = keyspace, done = std::move(done),
                 action = std::move(action)]() mutable {
       kv::Api& api = host->runtime().kv();
@@ -127,11 +162,9 @@ struct Database::State {
   }
   // The blocking form of run().
   template <class T, class Action>
-  [[nodiscard]] Result<T> run_blocking(Action action) const {
-    std::promise<Result<T>> promise;
-    run<T>([&promise](Result<T> result) { promise.set_value(std::move(result)); },
-           std::move(action));
-    return promise.get_future().get();
+  [[nodiscard]] Result<T> run_blocking(const Status& validity, Action action) const {
+    return start_and_wait<T>(
+        [&](Done<T> done) { run<T>(validity, std::move(done), std::move(action)); });
   }
 };
 

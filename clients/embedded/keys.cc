@@ -13,105 +13,83 @@
 
 namespace quorate {
 
-static_assert(static_cast<int>(ReadLevel::kEventual) ==
+static_assert(static_cast<int>(ReadConsistency::kEventual) ==
               static_cast<int>(state::Consistency::kEventual));
 
 namespace {
 
+using wire::check_options;
+
 // ---- conversions between the public types and those of the store --------------------------------
 
-// Converts the fields that PutOptions and WriteOptions have in common.
+// Converts the fields that all kinds of writes have. The result contains views into `options`.
 template <class Options>
-kv::WriteOptions common_options(const Options& options) {
+kv::WriteOptions write_options(const Options& options) {
   kv::WriteOptions write;
-  write.timeout = options.timeout;
-  write.fence = {verb::DomainId(options.fence.domain), options.fence.lock,
-                 Token(options.fence.token)};
-  if (!options.idempotency_key.empty()) {
-    write.key = state::IdempotencyKey::of(options.idempotency_key);
+  write.timeout = options.timeout.value_or(write.timeout);
+  if (options.fence) {
+    write.fence = {verb::DomainId(options.fence->domain), options.fence->lock,
+                   Token(options.fence->token)};
+  }
+  if (options.idempotency_key) {
+    write.key = state::IdempotencyKey::of(*options.idempotency_key);
   }
   return write;
 }
 
-// The results of write_options() contain views into `options`.
-kv::WriteOptions write_options(const WriteOptions& options) { return common_options(options); }
-kv::WriteOptions write_options(const PutOptions& options) { return common_options(options); }
-
 kv::ReadOptions read_options(const GetOptions& options) {
   kv::ReadOptions read;
-  read.mode.consistency = static_cast<state::Consistency>(options.level);
+  read.mode.consistency = static_cast<state::Consistency>(options.consistency);
   read.mode.staleness_bound = options.bound;
-  if (options.timeout != Duration()) {
-    read.timeout = options.timeout;
-  }
+  read.timeout = options.timeout.value_or(read.timeout);
   return read;
 }
 
-kv::Expiration expiration_of(const PutOptions& options) {
-  if (options.keep_ttl) {
-    return kv::Expiration::keep_ttl();
-  }
-  if (options.ttl == Duration()) {
+// A TTL of zero or less expires the key at once.
+kv::Expiration expiration_of(std::optional<Duration> ttl) {
+  if (!ttl) {
     return kv::Expiration();
   }
-  return kv::Expiration::with_ttl(options.ttl);
-}
-
-// Converts a TTL to a kv::Expiration. A TTL of zero or less expires the key at once.
-kv::Expiration expiration_of(Duration ttl) {
-  if (ttl <= Duration()) {
+  if (*ttl <= Duration()) {
     return kv::Expiration::until(Stamp::from_micros(0));
   }
-  return kv::Expiration::with_ttl(ttl);
+  return kv::Expiration::with_ttl(wire::round_up_to_millis(*ttl));
 }
 
-// Returns invalid_argument if more than one condition is set.
-Result<kv::WriteCondition> condition_of(const PutOptions& options) {
+// REQUIRES: at most one condition is set.
+template <class Options>
+kv::WriteCondition condition_of(const Options& options) {
   using Kind = kv::WriteCondition::Kind;
-  kv::WriteCondition condition;
-  int condition_count = 0;
-  const auto add_condition = [&](bool is_set, const kv::WriteCondition& candidate) {
-    if (is_set) {
-      condition = candidate;
-    }
-    if (is_set) {
-      ++condition_count;
-    }
-  };
-  add_condition(options.if_absent, {Kind::kAbsent});
-  add_condition(options.if_present, {Kind::kPresent});
-  add_condition(options.if_version != 0, {Kind::kVersion, options.if_version});
-  add_condition(options.if_revision != 0, {Kind::kModRevision, options.if_revision});
-  if (options.if_value.has_value()) {
-    add_condition(true, {Kind::kValue, 0, *options.if_value});
+  if (options.if_version) {
+    return {Kind::kVersion, *options.if_version};
   }
-  if (condition_count > 1) {
-    return Status(Code::kInvalidArgument, "a write must have at most one condition");
+  if (options.if_modified) {
+    return {Kind::kModRevision, *options.if_modified};
   }
-  return condition;
+  if (options.if_value) {
+    return {Kind::kValue, 0, *options.if_value};
+  }
+  return {options.if_present ? Kind::kPresent : Kind::kNone};
+}
+
+std::optional<Entry::Time> expiry_of(Stamp stamp) {
+  if (stamp == Stamp::never()) {
+    return std::nullopt;
+  }
+  return Entry::Time(std::chrono::milliseconds(stamp.millis()));
 }
 
 Entry entry_of(const kv::Item& item, const state::AnswerOrigin& origin) {
   return {std::string(item.value),
           item.version,
           item.modified.value(),
-          item.expires,
+          expiry_of(item.expires),
           origin.staleness,
           std::string(redis::name_of(item.type)),
           item.count};
 }
 
 using Entries = std::vector<std::optional<Entry>>;
-
-// Returns a callback and a future; calling the callback fulfils the future. This turns an
-// asynchronous call into its blocking or *_future variant.
-template <class T>
-std::pair<Database::Done<T>, std::future<Result<T>>> make_callback_and_future() {
-  auto promise = std::make_shared<std::promise<Result<T>>>();
-  std::future<Result<T>> future = promise->get_future();
-  return {[promise](Result<T> result) { promise->set_value(std::move(result)); },
-          std::move(future)};
-}
 
 constexpr auto kHasNonzeroCount = [](const auto& answer, const state::AnswerOrigin&) {
   return answer.count > 0;
@@ -133,9 +111,7 @@ auto adapt_touch_callback(Database::Done<bool> done) {
   };
 }
 
-std::vector<std::string_view> views_of(const Database::Keys& keys) {
-  return {keys.begin(), keys.end()};
-}
+std::vector<std::string_view> views_of(const Keys& keys) { return {keys.begin(), keys.end()}; }
 
 }  // namespace
 
@@ -143,17 +119,19 @@ std::vector<std::string_view> views_of(const Database::Keys& keys) {
 
 void Database::put_async(std::string key, std::string value, PutOptions options,
                          Done<WriteResult> done) {
+  const Status validity = check_options(options);
   state_->run<WriteResult>(
-      std::move(done),
+      validity, std::move(done),
       [key = std::move(key), value = std::move(value), options = std::move(options)](
           kv::Api& api, kv::KeyspaceId keyspace, Done<WriteResult> callback) {
-        const Result<kv::WriteCondition> condition = condition_of(options);
-        if (!condition.ok()) {
-          callback(condition.status());
-          return;
+        kv::Put command{keyspace, key, value, expiration_of(options.ttl), condition_of(options)};
+        if (options.keep_ttl) {
+          command.expiration = kv::Expiration::keep_ttl();
         }
-        api.write(kv::Put{keyspace, key, value, expiration_of(options), *condition},
-                  write_options(options),
+        if (options.if_absent) {
+          command.condition = {kv::WriteCondition::Kind::kAbsent};
+        }
+        api.write(command, write_options(options),
                   adapt_callback<WriteResult>(
                       std::move(callback), [](const kv::PutResult& it, const state::AnswerOrigin&) {
                         return WriteResult{it.version, it.revision.value()};
@@ -163,7 +141,7 @@ void Database::put_async(std::string key, std::string value, PutOptions options,
 
 void Database::get_async(std::string key, GetOptions options, Done<Entry> done) {
   state_->run<Entry>(
-      std::move(done),
+      check_options(options), std::move(done),
       [key = std::move(key), options](kv::Api& api, kv::KeyspaceId keyspace, Done<Entry> callback) {
         api.get({keyspace, key}, read_options(options),
                 adapt_callback<Entry>(std::move(callback), [](const kv::GetResult& found,
@@ -173,29 +151,20 @@ void Database::get_async(std::string key, GetOptions options, Done<Entry> done) 
       });
 }
 
-Result<bool> Database::remove_if(std::string key, PutOptions conditions) {
-  return state_->run_blocking<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
-    const Result<kv::WriteCondition> condition = condition_of(conditions);
-    if (!condition.ok()) {
-      done(condition.status());
-      return;
-    }
-    api.write(kv::Delete{keyspace, key, *condition}, write_options(conditions),
-              adapt_callback<bool>(std::move(done), kHasNonzeroCount));
-  });
-}
-
-void Database::remove_async(std::string key, WriteOptions options, Done<bool> done) {
-  state_->run<bool>(std::move(done),
+void Database::delete_key_async(std::string key, DeleteOptions options, Done<bool> done) {
+  const Status validity = check_options(options);
+  state_->run<bool>(validity, std::move(done),
                     [key = std::move(key), options = std::move(options)](
                         kv::Api& api, kv::KeyspaceId keyspace, Done<bool> callback) {
-                      api.write(kv::Delete{keyspace, key}, write_options(options),
+                      api.write(kv::Delete{keyspace, key, condition_of(options)},
+                                write_options(options),
                                 adapt_callback<bool>(std::move(callback), kHasNonzeroCount));
                     });
 }
 
 void Database::touch_async(std::string key, Duration ttl, WriteOptions options, Done<bool> done) {
-  state_->run<bool>(std::move(done),
+  const Status validity = check_options(options);
+  state_->run<bool>(validity, std::move(done),
                     [key = std::move(key), ttl, options = std::move(options)](
                         kv::Api& api, kv::KeyspaceId keyspace, Done<bool> callback) {
                       api.write(kv::Touch{keyspace, key, expiration_of(ttl)},
@@ -204,17 +173,20 @@ void Database::touch_async(std::string key, Duration ttl, WriteOptions options, 
 }
 
 Result<bool> Database::persist(std::string key, WriteOptions options) {
-  return state_->run_blocking<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
-    api.write(kv::Touch{keyspace, key}, write_options(options),
-              adapt_touch_callback(std::move(done)));
-  });
+  return state_->run_blocking<bool>(check_options(options),
+                                    [&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
+                                      api.write(kv::Touch{keyspace, key}, write_options(options),
+                                                adapt_touch_callback(std::move(done)));
+                                    });
 }
 
 void Database::increment_async(std::string key, int64_t delta, WriteOptions options,
                                Done<int64_t> done) {
+  const Status validity = check_options(options);
   state_->run<int64_t>(
-      std::move(done), [key = std::move(key), delta, options = std::move(options)](
-                           kv::Api& api, kv::KeyspaceId keyspace, Done<int64_t> callback) {
+      validity, std::move(done),
+      [key = std::move(key), delta, options = std::move(options)](
+          kv::Api& api, kv::KeyspaceId keyspace, Done<int64_t> callback) {
         api.write(kv::Increment{keyspace, key, delta}, write_options(options),
                   adapt_callback<int64_t>(std::move(callback),
                                           [](const kv::IncrementResult& it,
@@ -224,9 +196,11 @@ void Database::increment_async(std::string key, int64_t delta, WriteOptions opti
 
 void Database::rate_limit_async(std::string name, RateLimit limit, WriteOptions options,
                                 Done<RateLimitResult> done) {
+  const Status validity = wire::check_rate_limit_options(options);
   state_->run<RateLimitResult>(
-      std::move(done), [name = std::move(name), limit, options = std::move(options)](
-                           kv::Api& api, kv::KeyspaceId keyspace, Done<RateLimitResult> callback) {
+      validity, std::move(done),
+      [name = std::move(name), limit, options = std::move(options)](
+          kv::Api& api, kv::KeyspaceId keyspace, Done<RateLimitResult> callback) {
         api.write(
             kv::RateLimit{keyspace, name, limit.burst, limit.tokens, limit.period, limit.cost},
             write_options(options),
@@ -239,45 +213,43 @@ void Database::rate_limit_async(std::string name, RateLimit limit, WriteOptions 
 
 // ---- many keys ----------------------------------------------------------------------------------
 
-void Database::put_many_async(Pairs pairs, PutOptions options, Done<uint64_t> done) {
-  state_->run<uint64_t>(std::move(done), [pairs = std::move(pairs), options = std::move(options)](
-                                             kv::Api& api, kv::KeyspaceId keyspace,
-                                             Done<uint64_t> callback) {
-    using Kind = kv::WriteCondition::Kind;
-    const Result<kv::WriteCondition> condition = condition_of(options);
-    if (!condition.ok() || (condition->kind != Kind::kNone && !options.if_absent)) {
-      callback(Status(Code::kInvalidArgument, "a batch supports no condition except if_absent"));
-      return;
-    }
-    kv::PutMany command{keyspace, options.if_absent};
-    for (const auto& [key, value] : pairs) {
-      command.items.push_back({key, value, expiration_of(options)});
-    }
-    api.put_many(command, write_options(options),
-                 adapt_callback<uint64_t>(std::move(callback), kExtractCount));
-  });
+void Database::put_many_async(Pairs pairs, PutManyOptions options, Done<uint64_t> done) {
+  const Status validity = check_options(options);
+  state_->run<uint64_t>(validity, std::move(done),
+                        [pairs = std::move(pairs), options = std::move(options)](
+                            kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> callback) {
+                          kv::PutMany command{keyspace, options.if_absent};
+                          for (const auto& [key, value] : pairs) {
+                            command.items.push_back({key, value, expiration_of(options.ttl)});
+                          }
+                          api.put_many(
+                              command, write_options(options),
+                              adapt_callback<uint64_t>(std::move(callback), kExtractCount));
+                        });
 }
 
 void Database::get_many_async(Keys keys, GetOptions options, Done<Entries> done) {
-  state_->run<Entries>(std::move(done), [keys = std::move(keys), options](kv::Api& api,
-                                                                          kv::KeyspaceId keyspace,
-                                                                          Done<Entries> callback) {
-    api.get_many(
-        {keyspace, views_of(keys)}, read_options(options),
-        adapt_callback<Entries>(std::move(callback), [](const kv::GetManyResult& found,
-                                                        const state::AnswerOrigin& origin) {
-          Entries entries;
-          for (const kv::Item& item : found.items) {
-            entries.push_back(item.found() ? std::optional(entry_of(item, origin)) : std::nullopt);
-          }
-          return entries;
-        }));
-  });
+  state_->run<Entries>(
+      check_options(options), std::move(done),
+      [keys = std::move(keys), options](kv::Api& api, kv::KeyspaceId keyspace,
+                                        Done<Entries> callback) {
+        api.get_many(
+            {keyspace, views_of(keys)}, read_options(options),
+            adapt_callback<Entries>(std::move(callback), [](const kv::GetManyResult& found,
+                                                            const state::AnswerOrigin& origin) {
+              Entries entries;
+              for (const kv::Item& item : found.items) {
+                entries.push_back(item.found() ? std::optional(entry_of(item, origin))
+                                               : std::nullopt);
+              }
+              return entries;
+            }));
+      });
 }
 
-Result<uint64_t> Database::remove_many(Keys keys, WriteOptions options) {
+Result<uint64_t> Database::delete_many(Keys keys, WriteOptions options) {
   return state_->run_blocking<uint64_t>(
-      [&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
+      check_options(options), [&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
         api.delete_many({keyspace, views_of(keys)}, write_options(options),
                         adapt_callback<uint64_t>(std::move(done), kExtractCount));
       });
@@ -285,7 +257,7 @@ Result<uint64_t> Database::remove_many(Keys keys, WriteOptions options) {
 
 Result<uint64_t> Database::touch_many(Keys keys, Duration ttl, WriteOptions options) {
   return state_->run_blocking<uint64_t>(
-      [&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
+      check_options(options), [&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
         api.touch_many({keyspace, expiration_of(ttl), views_of(keys)}, write_options(options),
                        adapt_callback<uint64_t>(std::move(done), kExtractCount));
       });
@@ -293,24 +265,26 @@ Result<uint64_t> Database::touch_many(Keys keys, Duration ttl, WriteOptions opti
 
 // ---- futures and blocking calls -----------------------------------------------------------------
 
-std::future<Result<WriteResult>> Database::put_future(std::string key, std::string value,
-                                                      PutOptions options) {
-  auto [done, future] = make_callback_and_future<WriteResult>();
-  put_async(std::move(key), std::move(value), std::move(options), std::move(done));
-  return std::move(future);
+Pending<WriteResult> Database::put_future(std::string key, std::string value, PutOptions options) {
+  return start_pending<WriteResult>([&](Done<WriteResult> done) {
+    put_async(std::move(key), std::move(value), std::move(options), std::move(done));
+  });
 }
 
-std::future<Result<Entry>> Database::get_future(std::string key, GetOptions options) {
-  auto [done, future] = make_callback_and_future<Entry>();
-  get_async(std::move(key), options, std::move(done));
-  return std::move(future);
+Pending<Entry> Database::get_future(std::string key, GetOptions options) {
+  return start_pending<Entry>(
+      [&](Done<Entry> done) { get_async(std::move(key), options, std::move(done)); });
 }
 
 Result<WriteResult> Database::put(std::string key, std::string value, PutOptions options) {
-  return put_future(std::move(key), std::move(value), std::move(options)).get();
+  return start_and_wait<WriteResult>([&](Done<WriteResult> done) {
+    put_async(std::move(key), std::move(value), std::move(options), std::move(done));
+  });
 }
 
 Result<Entry> Database::get(std::string key, GetOptions options) {
+  RETURN_IF_ERROR(wire::check_may_block());
+  RETURN_IF_ERROR(check_options(options));
   std::optional<Result<Entry>> entry;
   const auto copy_entry = [&entry](const Result<kv::GetResult>& found,
                                    const state::AnswerOrigin& origin) {
@@ -333,50 +307,49 @@ Result<Entry> Database::get(std::string key, GetOptions options) {
   if (entry.has_value()) {
     return std::move(*entry);
   }
-  return get_future(std::move(key), options).get();
+  return get_future(std::move(key), options).wait();
 }
 
-Result<bool> Database::remove(std::string key, WriteOptions options) {
-  auto [done, future] = make_callback_and_future<bool>();
-  remove_async(std::move(key), std::move(options), std::move(done));
-  return future.get();
+Result<bool> Database::delete_key(std::string key, DeleteOptions options) {
+  return start_and_wait<bool>([&](Done<bool> done) {
+    delete_key_async(std::move(key), std::move(options), std::move(done));
+  });
 }
 
 Result<bool> Database::touch(std::string key, Duration ttl, WriteOptions options) {
-  auto [done, future] = make_callback_and_future<bool>();
-  touch_async(std::move(key), ttl, std::move(options), std::move(done));
-  return future.get();
+  return start_and_wait<bool>([&](Done<bool> done) {
+    touch_async(std::move(key), ttl, std::move(options), std::move(done));
+  });
 }
 
 Result<int64_t> Database::increment(std::string key, int64_t delta, WriteOptions options) {
-  auto [done, future] = make_callback_and_future<int64_t>();
-  increment_async(std::move(key), delta, std::move(options), std::move(done));
-  return future.get();
+  return start_and_wait<int64_t>([&](Done<int64_t> done) {
+    increment_async(std::move(key), delta, std::move(options), std::move(done));
+  });
 }
 
 Result<RateLimitResult> Database::rate_limit(std::string name, RateLimit limit,
                                              WriteOptions options) {
-  auto [done, future] = make_callback_and_future<RateLimitResult>();
-  rate_limit_async(std::move(name), limit, std::move(options), std::move(done));
-  return future.get();
+  return start_and_wait<RateLimitResult>([&](Done<RateLimitResult> done) {
+    rate_limit_async(std::move(name), limit, std::move(options), std::move(done));
+  });
 }
 
-Result<uint64_t> Database::put_many(Pairs pairs, PutOptions options) {
-  auto [done, future] = make_callback_and_future<uint64_t>();
-  put_many_async(std::move(pairs), std::move(options), std::move(done));
-  return future.get();
+Result<uint64_t> Database::put_many(Pairs pairs, PutManyOptions options) {
+  return start_and_wait<uint64_t>([&](Done<uint64_t> done) {
+    put_many_async(std::move(pairs), std::move(options), std::move(done));
+  });
 }
 
 Result<Entries> Database::get_many(Keys keys, GetOptions options) {
-  auto [done, future] = make_callback_and_future<Entries>();
-  get_many_async(std::move(keys), options, std::move(done));
-  return future.get();
+  return start_and_wait<Entries>(
+      [&](Done<Entries> done) { get_many_async(std::move(keys), options, std::move(done)); });
 }
 
 Result<TxnResult> Database::txn(Txn txn, WriteOptions options) {
-  auto [done, future] = make_callback_and_future<TxnResult>();
-  txn_async(std::move(txn), std::move(options), std::move(done));
-  return future.get();
+  return start_and_wait<TxnResult>([&](Done<TxnResult> done) {
+    txn_async(std::move(txn), std::move(options), std::move(done));
+  });
 }
 
 // ---- helpers for keyspaces and indexes ----------------------------------------------------------
@@ -385,31 +358,34 @@ namespace {
 
 constexpr uint32_t kKeyspacesPerPage = 1000;
 
+uint64_t decode_limit(uint64_t limit) { return limit == 0 ? kUnlimited : limit; }
+
 KeyspaceInfo info_of(const kv::Keyspace& keyspace) {
   return {keyspace.name,
           static_cast<uint32_t>(keyspace.partitions.size()),
-          keyspace.settings.keys_max,
-          keyspace.settings.bytes_max,
-          keyspace.settings.compress_above,
+          decode_limit(keyspace.settings.keys_max),
+          decode_limit(keyspace.settings.bytes_max),
+          decode_limit(keyspace.settings.compress_above),
           keyspace.settings.has_local_reads,
           keyspace.settings.is_volatile};
 }
 
 kv::Keyspaces::SettingsUpdate settings_update_of(const KeyspaceOptions& options) {
-  return {options.keys_max, options.bytes_max, options.compress_above, options.local_reads,
-          options.is_volatile};
+  return {wire::encode_limit(options.keys_max), wire::encode_limit(options.bytes_max),
+          wire::encode_limit(options.compress_above), options.local_reads, options.is_volatile};
 }
 
 // Runs `action(keyspaces, done)` on the node's thread and waits for its result.
 template <class T, class Action>
 Result<T> call_keyspaces(Host& host, Action action) {
-  std::promise<Result<T>> promise;
-  host.post([&] {
-    action(host.runtime().keyspaces(), [&promise](const Status& status, const T& answer) {
-      promise.set_value(status.ok() ? Result<T>(answer) : Result<T>(status));
+  return start_and_wait<T>([&](Database::Done<T> done) {
+    host.post([&, done = std::move(done)]() mutable {
+      action(host.runtime().keyspaces(),
+             [done = std::move(done)](const Status& status, const T& answer) mutable {
+               done(status.ok() ? Result<T>(answer) : Result<T>(status));
+             });
     });
   });
-  return promise.get_future().get();
 }
 
 Result<KeyspaceInfo> info_of(const Result<kv::Keyspace>& keyspace) {
@@ -426,80 +402,81 @@ constexpr auto kHasChanged = [](const kv::AdminResult& it, const state::AnswerOr
 // ---- pages --------------------------------------------------------------------------------------
 
 Result<Page> Database::scan(ScanOptions options, GetOptions get_options) {
-  if (!options.prefix.empty() && !(options.from.empty() && options.below.empty())) {
-    return Status(Code::kInvalidArgument,
-                  "a scan must not combine 'prefix' with a range ('from', 'below')");
-  }
-  const std::string end = kv::prefix_end(options.prefix);
+  RETURN_IF_ERROR(check_options(options));
+  const std::string start = options.prefix.value_or(options.start.value_or(""));
+  const std::string end = options.prefix ? kv::prefix_end(start) : options.end.value_or("");
   std::string key_buffer;
-  kv::Range range{options.from, options.below};
-  if (!options.prefix.empty()) {
-    range = {options.prefix, end};
+  kv::Range range{start, end};
+  if (options.resume) {
+    range = kv::remaining_range(range, *options.resume, options.reverse, key_buffer);
   }
-  if (!options.after.empty()) {
-    range = kv::remaining_range(range, options.after, options.backwards, key_buffer);
-  }
-  return state_->run_blocking<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
-    api.scan({keyspace, range, options.backwards, !options.keys_only, options.limit},
-             read_options(get_options),
-             adapt_callback<Page>(
-                 std::move(done), [](const kv::ScanPage& it, const state::AnswerOrigin& origin) {
+  return state_->run_blocking<Page>(
+      check_options(get_options), [&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
+        api.scan({keyspace, range, options.reverse, !options.keys_only, options.limit},
+                 read_options(get_options),
+                 adapt_callback<Page>(std::move(done), [](const kv::ScanPage& it,
+                                                          const state::AnswerOrigin& origin) {
                    Page page;
-                   page.resume = it.resume;
+                   page.resume = wire::decode_resume(it.resume);
                    for (const kv::Item& item : it.items) {
                      page.items.push_back({std::string(item.key), entry_of(item, origin)});
                    }
                    return page;
                  }));
-  });
+      });
 }
 
 Result<Page> Database::find(std::string index, FindOptions options, GetOptions get_options) {
+  RETURN_IF_ERROR(check_options(options));
+  const std::string resume = options.resume.value_or("");
   const Result<kv::IndexScanRange> bounds =
       kv::bounds_of({options.equals, options.from, options.above, options.to, options.below});
   RETURN_IF_ERROR(bounds);
-  return state_->run_blocking<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
-    api.find_by_index(
-        {.keyspace = keyspace,
-         .index = index,
-         .begin = bounds->begin,
-         .end = bounds->end,
-         .after = options.after,
-         .backwards = options.backwards,
-         .with_values = !options.keys_only,
-         .limit = options.limit},
-        read_options(get_options),
-        adapt_callback<Page>(
-            std::move(done), [](const kv::FindResult& it, const state::AnswerOrigin& origin) {
-              Page page;
-              page.resume = it.resume;
-              for (const kv::IndexHit& hit : it.hits) {
-                page.items.push_back({std::string(hit.key()), entry_of(hit.item, origin)});
-              }
-              return page;
-            }));
-  });
+  return state_->run_blocking<Page>(
+      check_options(get_options), [&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
+        api.find_by_index(
+            {.keyspace = keyspace,
+             .index = index,
+             .begin = bounds->begin,
+             .end = bounds->end,
+             .after = resume,
+             .backwards = options.reverse,
+             .with_values = !options.keys_only,
+             .limit = options.limit},
+            read_options(get_options),
+            adapt_callback<Page>(
+                std::move(done), [](const kv::FindResult& it, const state::AnswerOrigin& origin) {
+                  Page page;
+                  page.resume = wire::decode_resume(it.resume);
+                  for (const kv::IndexHit& hit : it.hits) {
+                    page.items.push_back({std::string(hit.key()), entry_of(hit.item, origin)});
+                  }
+                  return page;
+                }));
+      });
 }
 
 // ---- indexes ------------------------------------------------------------------------------------
 
-Result<bool> Database::create_index(std::string index, std::string field, bool unique) {
-  return state_->run_blocking<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
-    api.create_index({keyspace, index, field, unique}, {},
-                     adapt_callback<bool>(std::move(done), kHasChanged));
-  });
+Result<bool> Database::create_index(std::string index, std::string field, IndexOptions options) {
+  return state_->run_blocking<bool>(
+      Status::success(), [&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
+        api.create_index({keyspace, index, field, options.unique}, {},
+                         adapt_callback<bool>(std::move(done), kHasChanged));
+      });
 }
 
-Result<bool> Database::drop_index(std::string index) {
-  return state_->run_blocking<bool>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
-    api.drop_index({keyspace, index}, {}, adapt_callback<bool>(std::move(done), kHasChanged));
-  });
+Result<bool> Database::delete_index(std::string index) {
+  return state_->run_blocking<bool>(
+      Status::success(), [&](kv::Api& api, kv::KeyspaceId keyspace, Done<bool> done) {
+        api.drop_index({keyspace, index}, {}, adapt_callback<bool>(std::move(done), kHasChanged));
+      });
 }
 
 Result<std::vector<IndexInfo>> Database::indexes() {
   using IndexInfos = std::vector<IndexInfo>;
   return state_->run_blocking<IndexInfos>(
-      [](kv::Api& api, kv::KeyspaceId keyspace, Done<IndexInfos> done) {
+      Status::success(), [](kv::Api& api, kv::KeyspaceId keyspace, Done<IndexInfos> done) {
         api.indexes({keyspace}, {},
                     adapt_callback<IndexInfos>(
                         std::move(done), [](const kv::IndexList& list, const state::AnswerOrigin&) {
@@ -515,17 +492,19 @@ Result<std::vector<IndexInfo>> Database::indexes() {
 
 // ---- changes ------------------------------------------------------------------------------------
 
-Result<std::unique_ptr<Watch>> Database::watch(std::string prefix, std::string after) {
+Result<std::unique_ptr<Watch>> Database::watch(WatchOptions options) {
   using WatchPtr = std::unique_ptr<Watch>;
   return state_->run_blocking<WatchPtr>(
-      [&](kv::Api&, kv::KeyspaceId keyspace, Done<WatchPtr> done) {
-        state_->host->watches().start(keyspace, prefix, after, std::move(done));
+      check_options(options), [&](kv::Api&, kv::KeyspaceId keyspace, Done<WatchPtr> done) {
+        state_->host->watches().start(keyspace, options.prefix.value_or(""),
+                                      options.after.value_or(""), std::move(done));
       });
 }
 
 // ---- keyspaces ----------------------------------------------------------------------------------
 
 Result<std::unique_ptr<Database>> Database::keyspace(std::string name) {
+  RETURN_IF_ERROR(wire::require_not_empty("name", name));
   const Result<kv::KeyspaceId> found = call_keyspaces<kv::KeyspaceId>(
       *state_->host, [&](kv::Keyspaces& it, auto done) { it.resolve(name, std::move(done)); });
   RETURN_IF_ERROR(found);
@@ -534,18 +513,23 @@ Result<std::unique_ptr<Database>> Database::keyspace(std::string name) {
 }
 
 Result<KeyspaceInfo> Database::create_keyspace(std::string name, KeyspaceOptions options) {
+  RETURN_IF_ERROR(wire::require_not_empty("name", name));
+  RETURN_IF_ERROR(check_options(options));
   return info_of(call_keyspaces<kv::Keyspace>(*state_->host, [&](kv::Keyspaces& it, auto done) {
     it.create({name, options.partitions, settings_update_of(options)}, std::move(done));
   }));
 }
 
-Result<KeyspaceInfo> Database::change_keyspace(std::string name, KeyspaceOptions options) {
+Result<KeyspaceInfo> Database::configure_keyspace(std::string name, KeyspaceOptions options) {
+  RETURN_IF_ERROR(wire::require_not_empty("name", name));
+  RETURN_IF_ERROR(check_options(options));
   return info_of(call_keyspaces<kv::Keyspace>(*state_->host, [&](kv::Keyspaces& it, auto done) {
     it.update(name, settings_update_of(options), std::move(done));
   }));
 }
 
-Result<KeyspaceInfo> Database::drop_keyspace(std::string name) {
+Result<KeyspaceInfo> Database::delete_keyspace(std::string name) {
+  RETURN_IF_ERROR(wire::require_not_empty("name", name));
   return info_of(call_keyspaces<kv::Keyspace>(
       *state_->host, [&](kv::Keyspaces& it, auto done) { it.drop(name, std::move(done)); }));
 }
@@ -612,9 +596,11 @@ Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace,
 }  // namespace
 
 void Database::txn_async(Txn txn, WriteOptions options, Done<TxnResult> done) {
+  const Status validity = check_options(options);
   state_->run<TxnResult>(
-      std::move(done), [txn = std::move(txn), options = std::move(options)](
-                           kv::Api& api, kv::KeyspaceId keyspace, Done<TxnResult> callback) {
+      validity, std::move(done),
+      [txn = std::move(txn), options = std::move(options)](kv::Api& api, kv::KeyspaceId keyspace,
+                                                           Done<TxnResult> callback) {
         wire::CommandBuilder command = {"KV.TXN"};
         command.add(txn);
         TxnArgumentParser parser;

@@ -11,8 +11,6 @@
 namespace quorate {
 namespace {
 
-using Keys = Database::Keys;
-
 class EmbeddedKeys : public ::testing::Test {
  protected:
   EmbeddedKeys() {
@@ -46,26 +44,26 @@ TEST_F(EmbeddedKeys, a_write_can_be_conditional_on_an_earlier_read) {
   const Result<WriteResult> put = database_->put("k", "1", {.if_absent = true});
   ASSERT_TRUE(put.ok()) << put.status().to_string();
   EXPECT_EQ(code_of({.if_value = "2"}), Code::kPreconditionFailed);
-  EXPECT_EQ(code_of({.if_revision = put->revision + 1}), Code::kPreconditionFailed);
+  EXPECT_EQ(code_of({.if_modified = put->revision + 1}), Code::kPreconditionFailed);
   EXPECT_EQ(code_of({.if_version = 1, .if_value = "1"}), Code::kInvalidArgument) << "one at most";
-  EXPECT_EQ(code_of({.if_revision = put->revision}), Code::kOk);
+  EXPECT_EQ(code_of({.if_modified = put->revision}), Code::kOk);
   EXPECT_EQ(code_of({.if_value = "1"}), Code::kOk);
   EXPECT_EQ(code_of({.if_version = 3}), Code::kOk);
   EXPECT_EQ(code_of({.if_present = true}), Code::kOk);
-  EXPECT_EQ(database_->remove_if("k", {.if_value = "2"}).status().code(),
+  EXPECT_EQ(database_->delete_key("k", {.if_value = "2"}).status().code(),
             Code::kPreconditionFailed);
-  EXPECT_TRUE(*database_->remove_if("k", {.if_value = "1"}));
-  EXPECT_FALSE(*database_->remove("k"));
+  EXPECT_TRUE(*database_->delete_key("k", {.if_value = "1"}));
+  EXPECT_FALSE(*database_->delete_key("k"));
 }
 
 TEST_F(EmbeddedKeys, a_ttl_can_be_set_kept_and_removed) {
   EXPECT_FALSE(*database_->touch("k", Duration::seconds(10)));
   (void)database_->put("k", "1", {.ttl = Duration::seconds(100)});
   (void)database_->put("k", "2", {.keep_ttl = true});
-  EXPECT_LT(database_->get("k")->expires, Stamp::never());
+  EXPECT_TRUE(database_->get("k")->expires.has_value());
   EXPECT_TRUE(*database_->persist("k"));
   EXPECT_FALSE(*database_->persist("k")) << "it would not have ended";
-  EXPECT_EQ(database_->get("k")->expires, Stamp::never());
+  EXPECT_EQ(database_->get("k")->expires, std::nullopt);
   EXPECT_TRUE(*database_->touch("k", Duration())) << "the time is over";
   EXPECT_EQ(database_->get("k").status().code(), Code::kNotFound);
 }
@@ -80,13 +78,13 @@ TEST_F(EmbeddedKeys, every_kind_of_write_is_applied_once_per_idempotency_key) {
   }
   EXPECT_EQ(database_->get("t")->value, "1");
   for (int times = 0; times < 2; ++times) {
-    EXPECT_TRUE(*database_->remove("n", {.idempotency_key = "f"}));
-    EXPECT_EQ(*database_->remove_many({"t", "none"}, {.idempotency_key = "g"}), 1u);
+    EXPECT_TRUE(*database_->delete_key("n", {.idempotency_key = "f"}));
+    EXPECT_EQ(*database_->delete_many({"t", "none"}, {.idempotency_key = "g"}), 1u);
   }
 }
 
 TEST_F(EmbeddedKeys, many_keys_can_be_written_touched_read_and_removed_in_one_call_each) {
-  Database::Pairs pairs;
+  Pairs pairs;
   Keys keys;
   for (int i = 0; i < 100; ++i) {
     keys.push_back("k" + std::to_string(i));
@@ -99,10 +97,9 @@ TEST_F(EmbeddedKeys, many_keys_can_be_written_touched_read_and_removed_in_one_ca
   ASSERT_TRUE(found.ok()) << found.status().to_string();
   ASSERT_EQ(found->size(), 101u);
   EXPECT_EQ((*found)[42]->value, "42");
-  EXPECT_LT((*found)[42]->expires, Stamp::never());
+  EXPECT_TRUE((*found)[42]->expires.has_value());
   EXPECT_EQ(found->back(), std::nullopt);
-  EXPECT_EQ(*database_->remove_many(keys), 100u);
-  EXPECT_EQ(database_->put_many(pairs, {.if_version = 1}).status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(*database_->delete_many(keys), 100u);
 }
 
 TEST_F(EmbeddedKeys, a_transaction_accepts_the_same_commands_as_the_remote_client) {
@@ -131,20 +128,20 @@ TEST_F(EmbeddedKeys, pages_are_sorted_by_key_or_by_indexed_value) {
     (void)database_->put("user:" + std::to_string(i), R"({"age":)" + age + "}");
   }
   std::vector<std::string> keys;
-  for (std::string after; keys.size() < 100;) {
-    const Result<Page> page = database_->scan({.prefix = "user:", .after = after, .limit = 10});
+  for (std::optional<std::string> resume; keys.size() < 100;) {
+    const Result<Page> page = database_->scan({.prefix = "user:", .resume = resume, .limit = 10});
     ASSERT_TRUE(page.ok()) << page.status().to_string();
     for (const Item& item : page->items) {
       keys.push_back(item.key);
     }
-    after = page->resume;
-    if (after.empty()) {
+    resume = page->resume;
+    if (!resume) {
       break;
     }
   }
   ASSERT_EQ(keys.size(), 25u);
   EXPECT_TRUE(std::is_sorted(keys.begin(), keys.end()));
-  EXPECT_EQ(database_->scan({.prefix = "u", .from = "a"}).status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(database_->scan({.prefix = "u", .start = "a"}).status().code(), Code::kInvalidArgument);
 
   EXPECT_TRUE(*database_->create_index("ages", "age"));
   EXPECT_FALSE(*database_->create_index("ages", "age"));
@@ -156,7 +153,7 @@ TEST_F(EmbeddedKeys, pages_are_sorted_by_key_or_by_indexed_value) {
   ASSERT_TRUE(found.ok()) << found.status().to_string();
   ASSERT_EQ(found->items.size(), 10u);
   EXPECT_EQ(found->items.front().key, "user:30");
-  EXPECT_TRUE(*database_->drop_index("ages"));
+  EXPECT_TRUE(*database_->delete_index("ages"));
 }
 
 TEST_F(EmbeddedKeys, keyspaces_are_isolated_from_each_other) {
@@ -169,10 +166,14 @@ TEST_F(EmbeddedKeys, keyspaces_are_isolated_from_each_other) {
   EXPECT_EQ(orders->get("k")->value, "order");
   EXPECT_TRUE(orders->txn({.then = {{"INCR", "a"}}}).ok()) << "any keys of one partition";
   EXPECT_EQ(orders->put("b", "").status().code(), Code::kQuotaExceeded);
-  EXPECT_EQ(database_->change_keyspace("orders", {.bytes_max = 1 << 20})->keys_max, 2u);
+  EXPECT_EQ(database_->configure_keyspace("orders", {.bytes_max = 1 << 20})->keys_max, 2u);
+  EXPECT_EQ(database_->configure_keyspace("orders", {.keys_max = 0}).status().code(),
+            Code::kInvalidArgument);
+  EXPECT_EQ(database_->configure_keyspace("orders", {.keys_max = kUnlimited})->keys_max,
+            kUnlimited);
   ASSERT_EQ(database_->keyspaces()->size(), 2u);
   EXPECT_EQ(database_->keyspaces()->back().bytes_max, 1u << 20);
-  EXPECT_TRUE(database_->drop_keyspace("orders").ok());
+  EXPECT_TRUE(database_->delete_keyspace("orders").ok());
   EXPECT_EQ(orders->get("k").status().code(), Code::kNotFound);
   EXPECT_EQ(database_->get("k")->value, "other");
   database_.reset();

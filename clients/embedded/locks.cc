@@ -3,7 +3,6 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <cstdlib>
 #include <future>
 #include <memory>
 #include <random>
@@ -11,8 +10,10 @@
 
 #include "clients/cpp/lock_backend.h"
 #include "clients/cpp/lock_state.h"
+#include "clients/embedded/host.h"
 #include "quorate/database.h"
 #include "service/lock/api.h"
+#include "service/lock/state.h"
 #include "state/sessions.h"
 
 namespace quorate {
@@ -36,9 +37,9 @@ std::string new_owner_name() {
 
 class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBackend> {
  public:
-  EmbeddedLockBackend(Database& database, const LockSessionOptions& options)
+  EmbeddedLockBackend(std::shared_ptr<Host> host, const LockSessionOptions& options)
       : VerbLockBackend(options),
-        database_(database),
+        host_(std::move(host)),
         release_timeout_(std::min(Duration::nanos(options.lease.nanos() / 3), kTimeout)) {}
 
   // While the group has no leader, the request is retried with the same idempotency key until the
@@ -71,6 +72,13 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
  private:
   friend VerbLockBackend;
 
+  // Runs `action` on the node's thread.
+  void post(UniqueFunction<void(lock::Api&)> action) {
+    host_->post([host = host_.get(), action = std::move(action)]() mutable {
+      action(host->runtime().services().api_of<lock::State>());
+    });
+  }
+
   // Makes the call on the node's thread and waits for the result. Cleanup calls (kReleaser) get a
   // short timeout, because they may come from the thread that renews the lease. If that thread were
   // blocked for long, the lease would expire.
@@ -86,7 +94,7 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
           idempotency_key_of(idempotency_key, idempotency_key.first_sent_at != Clock::time_point());
     }
     std::promise<Result<T>> promise;
-    database_.run_with_locks([&](lock::Api& api) {
+    post([&](lock::Api& api) {
       api.call(verb, options,
                [&promise, convert](const Result<typename V::Answer>& answer,
                                    const state::AnswerOrigin&) {
@@ -120,7 +128,7 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
     const auto promise = std::make_shared<std::promise<Result<uint64_t>>>();
     std::future<Result<uint64_t>> token = promise->get_future();
     std::promise<uint64_t> wait_id_promise;
-    database_.run_with_locks([&](lock::Api& api) {
+    post([&](lock::Api& api) {
       const verb::CallOptions options = {
           .timeout = kTimeout, .key = idempotency_key_of(request.idempotency_key, is_retry)};
       const auto done = [promise](const Result<lock::AcquireResult>& acquired,
@@ -137,14 +145,14 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
     const uint64_t wait_id = wait_id_promise.get_future().get();
     while (token.wait_for(kCancelCheckInterval) != std::future_status::ready) {
       if (should_give_up()) {
-        database_.run_with_locks([wait_id](lock::Api& api) { api.cancel_call(wait_id); });
+        post([wait_id](lock::Api& api) { api.cancel_call(wait_id); });
         return Status(Code::kUnknownOutcome, "no node responded in time");
       }
     }
     return token.get();
   }
 
-  Database& database_;
+  const std::shared_ptr<Host> host_;
   const Duration release_timeout_;
 };
 
@@ -152,21 +160,21 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
 
 Result<std::unique_ptr<LockSession>> LockSession::open(Database& database,
                                                        LockSessionOptions options) {
-  const bool has_explicit_owner = !options.owner.empty();
+  RETURN_IF_ERROR(locks::check_session_options(options));
+  const bool has_explicit_owner = options.owner.has_value();
   if (!has_explicit_owner) {
     options.owner = new_owner_name();
   }
-  auto backend = std::make_unique<EmbeddedLockBackend>(database, options);
-  return State::open(
-      std::make_unique<State>(std::move(backend), std::move(options), has_explicit_owner));
+  auto backend = std::make_unique<EmbeddedLockBackend>(database.state_->host, options);
+  auto state = std::make_shared<State>(std::move(backend), std::move(options), has_explicit_owner);
+  state->is_embedded = true;
+  return start(std::move(state));
 }
 
 Barrier::Barrier(Database& database, std::string name, uint32_t parties)
-    : come_([&database, key = locks::barrier_key(name)] { return database.increment(key); }),
-      arrived_([&database, key = locks::barrier_key(name)]() -> Result<int64_t> {
-        const Result<Entry> entry = database.get(key);
-        RETURN_IF_ERROR(entry);
-        return std::strtoll(entry->value.c_str(), nullptr, 10);
+    : arrive_([&database, key = locks::barrier_key(name)] { return database.increment(key); }),
+      count_arrivals_([&database, key = locks::barrier_key(name)] {
+        return locks::arrivals_of(database.get(key));
       }),
       parties_(parties) {}
 

@@ -9,7 +9,7 @@
 #include <future>
 #include <thread>
 
-#include "service/lock/api.h"
+#include "base/format.h"
 
 namespace quorate {
 namespace {
@@ -20,7 +20,8 @@ class EmbeddedLocks : public ::testing::Test {
     directory_ = ::testing::TempDir() + "/locks_" +
                  ::testing::UnitTest::GetInstance()->current_test_info()->name();
     std::filesystem::remove_all(directory_);
-    Result<std::unique_ptr<Database>> opened = Database::open({.directory = directory_});
+    Result<std::unique_ptr<Database>> opened =
+        Database::open({.directory = directory_, .settings = {{"resp.listen", "127.0.0.1:0"}}});
     EXPECT_TRUE(opened.ok()) << opened.status().to_string();
     database_ = std::move(*opened);
     EXPECT_EQ(database_->wait_ready(Duration::seconds(60)), Status());
@@ -48,7 +49,7 @@ TEST_F(EmbeddedLocks, an_owner_name_that_is_in_use_is_refused_unless_the_session
   {
     EXPECT_TRUE(session({.owner = "worker", .join = true})->acquire("x", kNow).ok());
   }
-  EXPECT_EQ(a->holder("x")->first, "worker");
+  EXPECT_EQ(a->holder("x")->owner, "worker");
 }
 
 TEST_F(EmbeddedLocks, a_lock_is_released_when_its_guard_is_destroyed) {
@@ -61,7 +62,7 @@ TEST_F(EmbeddedLocks, a_lock_is_released_when_its_guard_is_destroyed) {
     token = held->token();
     EXPECT_EQ(b->acquire("x", kNow).status().code(), Code::kPreconditionFailed);
     EXPECT_EQ(b->acquire("x", {false, Duration::millis(50)}).status().code(), Code::kTimeout);
-    EXPECT_EQ(a->holder("x")->first, a->owner());
+    EXPECT_EQ(a->holder("x")->owner, a->owner());
   }
   EXPECT_EQ(a->holder("x").status().code(), Code::kNotFound);
   const Result<LockGuard> held = b->acquire("x", kNow);
@@ -87,15 +88,27 @@ TEST_F(EmbeddedLocks, a_write_under_a_fence_is_refused_once_a_later_holder_has_w
             Code::kPreconditionFailed);
   EXPECT_EQ(database_->put_many({{"k", "late"}}, {.fence = late}).status().code(),
             Code::kPreconditionFailed);
-  EXPECT_EQ(database_->remove("k", {.fence = late}).status().code(), Code::kPreconditionFailed);
-  EXPECT_EQ(database_->remove_many({"k"}, {.fence = late}).status().code(),
+  EXPECT_EQ(database_->delete_key("k", {.fence = late}).status().code(), Code::kPreconditionFailed);
+  EXPECT_EQ(database_->delete_many({"k"}, {.fence = late}).status().code(),
             Code::kPreconditionFailed);
   EXPECT_EQ(database_->txn({.then = {{"SET", "k", "late"}}}, {.fence = late}).status().code(),
             Code::kPreconditionFailed);
   EXPECT_EQ(database_->rate_limit("k", {}, {.fence = held->fence()}).status().code(),
             Code::kInvalidArgument);
   EXPECT_EQ(database_->get("k")->value, "second");
-  EXPECT_TRUE(database_->remove("k", {.fence = held->fence()}).ok());
+  EXPECT_TRUE(database_->delete_key("k", {.fence = held->fence()}).ok());
+}
+
+TEST_F(EmbeddedLocks, a_callback_can_release_a_lock_but_cannot_acquire_one) {
+  const auto a = session();
+  Result<LockGuard> held = a->acquire("x");
+  std::promise<Status> acquired;
+  database_->get_async("k", {}, [&](const Result<Entry>&) {
+    held->release();
+    acquired.set_value(a->acquire("y").status());
+  });
+  EXPECT_EQ(acquired.get_future().get().code(), Code::kInvalidArgument);
+  EXPECT_TRUE(session()->acquire("x", {.wait = std::chrono::minutes(1)}).ok());
 }
 
 TEST_F(EmbeddedLocks, a_semaphore_grants_no_more_permits_than_its_limit) {
@@ -155,11 +168,11 @@ TEST_F(EmbeddedLocks, lock_recipes_provide_exclusive_and_shared_access) {
   EXPECT_FALSE(b->acquire_many({"m2", "m3"}, kNow).ok());
   EXPECT_TRUE(b->acquire("m3", kNow).ok());
   Election election(*a, "leader");
-  EXPECT_FALSE(election.leads());
+  EXPECT_FALSE(election.is_leader());
   EXPECT_TRUE(election.campaign().ok());
-  EXPECT_TRUE(election.leads());
+  EXPECT_TRUE(election.is_leader());
   election.resign();
-  EXPECT_FALSE(election.leads());
+  EXPECT_FALSE(election.is_leader());
 }
 
 TEST_F(EmbeddedLocks, locks_of_other_owners_can_be_inspected_and_force_released) {
@@ -194,13 +207,10 @@ TEST_F(EmbeddedLocks, a_session_renews_its_lease_and_loses_its_locks_when_its_ow
   const Result<LockGuard> held = a->acquire("x");
   std::this_thread::sleep_for(std::chrono::milliseconds(3'500));
   EXPECT_FALSE(a->lost());
-  EXPECT_EQ(a->holder("x")->first, "a");
-  std::promise<void> closed;
-  database_->run_with_locks([&closed](service::lock::Api& api) {
-    api.call(service::lock::CloseOwner{{{}, "a"}}, {},
-             [&closed](const auto&, const state::AnswerOrigin&) { closed.set_value(); });
-  });
-  closed.get_future().get();
+  EXPECT_EQ(a->holder("x")->owner, "a");
+  const auto client =
+      *Client::connect({.nodes = {str_format("127.0.0.1:{}", database_->resp_port())}});
+  ASSERT_EQ(client->command({"LOCK.CLOSE", "a"}).wait().status(), Status());
   for (int tries = 0; tries < 3'000 && !a->lost(); ++tries) {
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }

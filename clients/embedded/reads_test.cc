@@ -10,6 +10,7 @@
 #include <csignal>
 #include <filesystem>
 #include <functional>
+#include <future>
 #include <mutex>
 #include <thread>
 #include <vector>
@@ -22,7 +23,7 @@
 namespace quorate {
 namespace {
 
-constexpr GetOptions kEventualRead = {.level = ReadLevel::kEventual};
+constexpr GetOptions kEventualRead = {.consistency = ReadConsistency::kEventual};
 
 template <class Condition>
 bool becomes_true(Condition condition) {
@@ -74,7 +75,7 @@ class NodeThreadPause {
   }
   ~NodeThreadPause() {
     is_paused_ = false;
-    node_.get_future("k", kEventualRead).wait();
+    (void)node_.get_future("k", kEventualRead).wait();
   }
 
  private:
@@ -221,14 +222,15 @@ TEST_F(EmbeddedReads, a_single_node_serves_keys_and_cached_values_on_the_calling
   const auto shop = *node.keyspace("shop");
   ASSERT_TRUE(shop->put("k", "tea").ok());
   EXPECT_TRUE(runs_on_this_thread([&] { return shop->get("k")->value == "tea"; }));
-  ASSERT_TRUE(node.drop_keyspace("shop").ok());
+  ASSERT_TRUE(node.delete_keyspace("shop").ok());
   EXPECT_EQ(shop->get("k").status().code(), Code::kNotFound);
 }
 
 TEST_F(EmbeddedReads, each_replica_serves_eventual_bounded_and_cached_reads_on_the_calling_thread) {
   open(3);
   EXPECT_TRUE(runs_on_this_thread([&] { return nodes_[leader()]->get("k").ok(); }));
-  const GetOptions bounded = {.level = ReadLevel::kBounded, .bound = Duration::millis(100)};
+  const GetOptions bounded = {.consistency = ReadConsistency::kBounded,
+                              .bound = Duration::millis(100)};
   for (const auto& node : nodes_) {
     const auto cache = *node->cache();
     EXPECT_TRUE(runs_on_this_thread([&] { return node->get("k", kEventualRead).ok(); }));

@@ -30,12 +30,12 @@ class EmbeddedWatches : public ::testing::Test {
 };
 
 TEST_F(EmbeddedWatches, each_change_is_delivered_once_even_when_resuming_from_a_cursor) {
-  const std::unique_ptr<Watch> watch = database_->watch("{u}").value();
+  const std::unique_ptr<Watch> watch = database_->watch({.prefix = "{u}"}).value();
   Pending<Change> first = watch->next();
   (void)database_->put("{u}1", "a");
   (void)database_->put("other", "b");
   (void)database_->put("{u}1", "c");
-  (void)database_->remove("{u}1");
+  (void)database_->delete_key("{u}1");
   const Change put = first.wait().value();
   EXPECT_EQ(put.key, "{u}1");
   EXPECT_EQ(put.value, "a");
@@ -47,16 +47,18 @@ TEST_F(EmbeddedWatches, each_change_is_delivered_once_even_when_resuming_from_a_
 
   // The prefix is in a single group, so a plain revision works as a cursor too.
   for (const std::string& after : {put.cursor, cursor, std::to_string(put.revision)}) {
-    const std::unique_ptr<Watch> behind = database_->watch("{u}", after).value();
+    const std::unique_ptr<Watch> behind =
+        database_->watch({.prefix = "{u}", .after = after}).value();
     EXPECT_EQ(behind->next().wait()->value, "c") << after;
   }
-  EXPECT_EQ(database_->watch("{u}", "no cursor").status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(database_->watch({.prefix = "{u}", .after = "no cursor"}).status().code(),
+            Code::kInvalidArgument);
 }
 
 TEST_F(EmbeddedWatches, a_slow_reader_misses_no_change) {
-  const std::unique_ptr<Watch> watch = database_->watch("k").value();
+  const std::unique_ptr<Watch> watch = database_->watch({.prefix = "k"}).value();
   constexpr int kChanges = 3'000;  // more than the watch buffers
-  Database::Pairs pairs;
+  Pairs pairs;
   for (int i = 0; i < kChanges; ++i) {
     pairs.emplace_back("k" + std::to_string(10'000 + i), std::to_string(i));
   }
@@ -69,7 +71,7 @@ TEST_F(EmbeddedWatches, a_slow_reader_misses_no_change) {
 }
 
 TEST_F(EmbeddedWatches, a_watch_ends_with_its_node) {
-  const std::unique_ptr<Watch> watch = database_->watch("k").value();
+  const std::unique_ptr<Watch> watch = database_->watch({.prefix = "k"}).value();
   Pending<Change> next = watch->next();
   database_.reset();
   EXPECT_EQ(next.wait().status().code(), Code::kUnavailable);

@@ -342,9 +342,6 @@ class Loop final : public env::Timer {
 // SignalWatcher: delivers POSIX signals as ordinary callbacks on an event loop, so the callbacks
 // need not be async-signal-safe. A process must have at most one SignalWatcher object for each
 // signal number.
-//
-// Call ignore_broken_pipes() at the start of main(), so that writing to a closed socket returns an
-// error instead of raising SIGPIPE.
 
 class SignalWatcher {
  public:
@@ -359,6 +356,8 @@ class SignalWatcher {
   std::shared_ptr<SignalWaiter> waiter_;
 };
 
-void ignore_broken_pipes();
+// Makes a write to a closed socket return an error, without changing the signal handlers of the
+// process. It applies to the calling thread, and to the threads that it starts afterwards.
+void block_sigpipe_in_this_thread();
 
 }  // namespace quorate::os

@@ -8,7 +8,6 @@
 #include "clients/cpp/examples/example.h"
 
 using quorate::Client;
-using quorate::Duration;
 
 int main(int count, char** arguments) {
   std::unique_ptr<quorate::Database> embedded_node;
@@ -21,11 +20,11 @@ int main(int count, char** arguments) {
         quorate::Database::open({.directory = count > 1 ? arguments[1] : "example-data",
                                  .settings = {{"resp.listen", "127.0.0.1:0"}}}),
         "open");
-    example::check(embedded_node->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
+    example::check(embedded_node->wait_ready(30s).ok(), "the node becomes ready");
     address = "127.0.0.1:" + std::to_string(embedded_node->resp_port());
   }
   const auto client = example::value_or_exit(Client::connect({.nodes = {address}}), "connect");
   quorate::Barrier barrier(*client, name, parties);
-  std::cout << example::value_or_exit(barrier.wait(Duration::seconds(60)), "barrier") << "\n";
+  std::cout << example::value_or_exit(barrier.wait(60s), "barrier") << "\n";
   return 0;
 }

@@ -35,7 +35,8 @@ int main(int count, char** arguments) {
   const auto last_node =
       example::value_or_exit(cluster.back()->keyspace(show), "open it on another node");
 
-  std::unique_ptr<Watch> display = example::value_or_exit(first_node->watch("seat:"), "watch");
+  std::unique_ptr<Watch> display =
+      example::value_or_exit(first_node->watch({.prefix = "seat:"}), "watch");
   example::check(sell(*first_node, show, "12A", "ada"), "the first buyer gets the seat");
   example::check(sell(*first_node, show, "12A", "ada"), "a retry gets the same response");
   example::check(!sell(*last_node, show, "12A", "eve"), "a sold seat cannot be sold again");
@@ -46,18 +47,18 @@ int main(int count, char** arguments) {
   const Change first = example::value_or_exit(display->next().wait(), "read the watch");
   example::check(first.key == "seat:12A" && first.value == "ada",
                  "the watch reports the first sale");
-  display = example::value_or_exit(last_node->watch("seat:", first.cursor),
+  display = example::value_or_exit(last_node->watch({.prefix = "seat:", .after = first.cursor}),
                                    "resume the watch on another node");
   example::check(example::value_or_exit(display->next().wait(), "read the watch").value == "eve",
                  "the resumed watch reports the second sale");
 
   // A refund: the seat is released only if it still belongs to this buyer.
-  example::check(!last_node->remove_if("seat:12A", {.if_value = "eve"}).ok(),
+  example::check(!last_node->delete_key("seat:12A", {.if_value = "eve"}).ok(),
                  "only the buyer can return a seat");
   example::check(
-      example::value_or_exit(last_node->remove_if("seat:12B", {.if_value = "eve"}), "refund"),
+      example::value_or_exit(last_node->delete_key("seat:12B", {.if_value = "eve"}), "refund"),
       "the seat is free again");
-  example::value_or_exit(cluster.front()->drop_keyspace(show), "drop the keyspace");
+  example::value_or_exit(cluster.front()->delete_keyspace(show), "drop the keyspace");
   std::cout << "box office: ok\n";
   return 0;
 }

@@ -5,6 +5,8 @@
 
 #include <iostream>
 
+using namespace std::chrono_literals;
+
 int main(int count, char** arguments) {
   const std::string directory = count > 1 ? arguments[1] : "example-data";
   auto cluster = quorate::Database::open_cluster({.directory = directory}, 3);
@@ -13,15 +15,13 @@ int main(int count, char** arguments) {
     return 1;
   }
   quorate::Database& database = *cluster->front();
-  if (const quorate::Status status = database.wait_ready(quorate::Duration::seconds(20));
-      !status.ok()) {
+  if (const quorate::Status status = database.wait_ready(20s); !status.ok()) {
     std::cerr << status.to_string() << "\n";
     return 1;
   }
 
   const auto written = database.put("greeting", "hello");
-  const auto session =
-      database.put("session:42", "anna", {.ttl = quorate::Duration::seconds(1800)});
+  const auto session = database.put("session:42", "anna", {.ttl = 1800s});
   const auto many = database.put_many({{"a", "1"}, {"b", "2"}, {"c", "3"}});
   for (const quorate::Status& status : {written.status(), session.status(), many.status()}) {
     if (!status.ok()) {

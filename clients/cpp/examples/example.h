@@ -11,6 +11,8 @@
 #include <string>
 #include <vector>
 
+using namespace std::chrono_literals;
+
 namespace example {
 
 using Cluster = std::vector<std::unique_ptr<quorate::Database>>;
@@ -43,7 +45,7 @@ inline Cluster open_cluster(int count, char** arguments) {
   Cluster cluster =
       value_or_exit(quorate::Database::open_cluster({.directory = directory}, 3), "open");
   for (const auto& node : cluster) {
-    const quorate::Status ready = node->wait_ready(quorate::Duration::seconds(30));
+    const quorate::Status ready = node->wait_ready(30s);
     check(ready.ok(), "every node becomes ready");
   }
   return cluster;

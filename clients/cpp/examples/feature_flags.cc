@@ -7,7 +7,6 @@
 #include "clients/cpp/examples/example.h"
 
 using quorate::Database;
-using quorate::Duration;
 
 namespace {
 
@@ -17,27 +16,26 @@ class Flags {
 
   // The fast check for request handlers. It reads the local replica, which may be slightly stale.
   bool is_on(const std::string& name) {
-    const auto entry = database_.get("flag:" + name, {.level = quorate::ReadLevel::kEventual});
+    const auto entry =
+        database_.get("flag:" + name, {.consistency = quorate::ReadConsistency::kEventual});
     return entry.ok() && entry->value == "on";
   }
   struct ObservedFlag {
     bool on = false;
-    uint64_t version = 0;
+    uint64_t modified = 0;  // 0 if the flag does not exist
   };
-  // For operators: reads the latest value and its version.
+  // For operators: reads the latest value and the revision of its last change.
   ObservedFlag get_latest(const std::string& name) {
     const auto entry = database_.get("flag:" + name);
     if (!entry.ok()) {
       return ObservedFlag{};
     }
-    return ObservedFlag{entry->value == "on", entry->version};
+    return ObservedFlag{entry->value == "on", entry->modified};
   }
   // Returns false if another client has changed the flag since it was read.
   bool set(const std::string& name, bool on, const ObservedFlag& observed) {
-    quorate::PutOptions options;
-    options.if_absent = observed.version == 0;
-    options.if_version = observed.version;
-    return database_.put("flag:" + name, on ? "on" : "off", options).ok();
+    return database_.put("flag:" + name, on ? "on" : "off", {.if_modified = observed.modified})
+        .ok();
   }
 
  private:

@@ -33,6 +33,7 @@ def blocks(tree):
 def program(found):
     """One source file of all blocks; errors name the pages and their lines."""
     lines = [f"#include {name}" for name in ALWAYS]
+    lines.append("using namespace std::chrono_literals;")
     for number, (page, line, text) in enumerate(found):
         body = re.sub(r"^#include .*$", "", text, flags=re.M)
         lines += [
@@ -64,7 +65,6 @@ def main(compiler, tree, work):
             "-fsyntax-only",
             "-Werror=unused-result",
             f"-I{tree}/clients/include",
-            f"-I{tree}/src",
             str(source),
         ],
         timeout=WITHIN,

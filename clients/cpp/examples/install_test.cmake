@@ -1,6 +1,6 @@
 # cmake -DBUILD=... -DSOURCE=... -DWORK=... [-DONLY=EXAMPLE] -P install_test.cmake
-# Installs the embedded library into an empty prefix, builds the example against it as an external
-# project would, and runs it.
+# Installs the embedded library into an empty prefix, builds a plugin and the examples against it as
+# external projects would, and runs them.
 function(must)
   execute_process(COMMAND ${ARGV} RESULT_VARIABLE result)
   if(NOT result EQUAL 0)
@@ -10,16 +10,31 @@ endfunction()
 
 file(REMOVE_RECURSE ${WORK})
 must(${CMAKE_COMMAND} --install ${BUILD} --prefix ${WORK}/prefix --component embedded)
-file(GLOB_RECURSE headers_of_tests ${WORK}/prefix/include/*_test.h ${WORK}/prefix/include/*testing.h)
-if(headers_of_tests)
-  message(FATAL_ERROR "headers of tests are installed: ${headers_of_tests}")
+file(GLOB_RECURSE headers ${WORK}/prefix/include/*)
+foreach(header IN LISTS headers)
+  file(STRINGS ${header} lines REGEX "^#(define |include \")")
+  list(FILTER lines EXCLUDE REGEX "^#(define QUORATE_|include \"quorate/)")
+  if(lines OR NOT header MATCHES "/include/quorate/[a-z]+\\.h$")
+    message(FATAL_ERROR "${header} may conflict with the headers of a program: ${lines}")
+  endif()
+endforeach()
+execute_process(COMMAND nm --extern-only --portability ${WORK}/prefix/lib/libquorate.a
+                OUTPUT_FILE ${WORK}/symbols COMMAND_ERROR_IS_FATAL ANY)
+file(STRINGS ${WORK}/symbols symbols REGEX "^[^ ]+ [A-Za-z] ")
+# Without the redirection of strcoll(), a script's comparison of long strings would block the node.
+if(symbols MATCHES "(^|;)(strcoll|lua[A-Za-z_]*) U")
+  message(FATAL_ERROR "the library must not use the program's ${CMAKE_MATCH_2}")
 endif()
-# Without this redirection, a script's comparison of long strings would block the node.
-execute_process(COMMAND nm --undefined-only ${WORK}/prefix/lib/libquorate.a OUTPUT_VARIABLE symbols
-                ERROR_QUIET)
-if(NOT symbols MATCHES "U __wrap_strcoll")
-  message(FATAL_ERROR "the library must contain a Lua that calls __wrap_strcoll")
+list(FILTER symbols EXCLUDE REGEX "^_ZNK?7quorate|^[^ ]+ [Uvw] ")
+if(symbols)
+  message(FATAL_ERROR "these symbols may conflict with those of a program: ${symbols}")
 endif()
+
+must(${CMAKE_COMMAND} -S ${SOURCE}/../../../examples/plugin -B ${WORK}/plugin
+     -DCMAKE_PREFIX_PATH=${WORK}/prefix)
+must(${CMAKE_COMMAND} --build ${WORK}/plugin)
+must(${WORK}/plugin/host ${WORK}/plugin/libplugin.so ${WORK}/data-plugin)
+
 must(${CMAKE_COMMAND} -S ${SOURCE} -B ${WORK}/build -DCMAKE_PREFIX_PATH=${WORK}/prefix
      -DCMAKE_BUILD_TYPE=Release)
 if(ONLY)

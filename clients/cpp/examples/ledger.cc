@@ -12,7 +12,6 @@
 #include "clients/cpp/examples/example.h"
 
 using quorate::Client;
-using quorate::Duration;
 using quorate::Pending;
 using quorate::Result;
 using quorate::Task;
@@ -68,7 +67,7 @@ Task<int64_t> watch_transfers(quorate::Watch& watch) {
 }
 
 int64_t total_balance(Ledger& ledger) {
-  Client::Keys keys;
+  quorate::Keys keys;
   for (int number = 0; number < kAccounts; ++number) {
     keys.push_back(ledger.account(number));
   }
@@ -90,18 +89,19 @@ int main(int count, char** arguments) {
         quorate::Database::open({.directory = count > 1 ? arguments[1] : "example-data",
                                  .settings = {{"resp.listen", "127.0.0.1:0"}}}),
         "open");
-    example::check(embedded_node->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
+    example::check(embedded_node->wait_ready(30s).ok(), "the node becomes ready");
     nodes = {"127.0.0.1:" + std::to_string(embedded_node->resp_port())};
   }
-  const auto client = example::value_or_exit(
-      Client::connect({.nodes = nodes, .timeout = Duration::seconds(60)}), "connect");
+  const auto client =
+      example::value_or_exit(Client::connect({.nodes = nodes, .timeout = 60s}), "connect");
   Ledger ledger{*client};
-  Client::Pairs accounts;
+  quorate::Pairs accounts;
   for (int number = 0; number < kAccounts; ++number) {
     accounts.emplace_back(ledger.account(number), std::to_string(kInitialBalance));
   }
   example::value_or_exit(client->put_many(accounts, {.if_absent = true}).wait(), "put_many");
-  const auto watch = example::value_or_exit(client->watch(ledger.counter_key()).wait(), "watch");
+  const auto watch =
+      example::value_or_exit(client->watch({.prefix = ledger.counter_key()}).wait(), "watch");
 
   Pending<int64_t> watched_transfers = watch_transfers(*watch).start();
   std::vector<Pending<int64_t>> workers;
@@ -115,11 +115,11 @@ int main(int count, char** arguments) {
     transfers += example::value_or_exit(worker.wait(), "a clerk");
   }
   const std::string counter_value =
-      example::value_or_exit(client->entry(ledger.counter_key()).wait(), "entry").value;
+      example::value_or_exit(client->get(ledger.counter_key()).wait(), "entry").value;
   example::check(counter_value == std::to_string(transfers), "each transfer was applied once");
   example::check(total_balance(ledger) == kAccounts * kInitialBalance,
                  "the total number of coins is unchanged");
-  example::value_or_exit(client->remove(ledger.counter_key()).wait(), "remove");
+  example::value_or_exit(client->delete_key(ledger.counter_key()).wait(), "remove");
   example::check(example::value_or_exit(watched_transfers.wait(), "the listener") == transfers,
                  "the watch reported each transfer once");
   std::cout << "ledger: ok, " << transfers << " moves\n";

@@ -11,15 +11,13 @@
 #include "clients/cpp/examples/example.h"
 
 using quorate::Database;
-using quorate::Duration;
 using quorate::LockGuard;
 using quorate::LockSession;
 
 namespace {
 
 std::unique_ptr<LockSession> session_at(Database& database) {
-  return example::value_or_exit(LockSession::open(database, {.lease = Duration::seconds(10)}),
-                                "session");
+  return example::value_or_exit(LockSession::open(database, {.lease = 10s}), "session");
 }
 
 // Twelve threads on three nodes increment a shared number. The lock prevents lost updates.
@@ -57,12 +55,12 @@ void show_leader_election(const example::Cluster& cluster) {
   std::thread successor([&] {
     const auto second = session_at(*cluster[1]);
     quorate::Election second_candidate(*second, name);
-    example::check(second_candidate.leader()->first == first->owner(),
+    example::check(second_candidate.leader()->owner == first->owner(),
                    "another session sees the leader");
     leader_observed.set_value();
     example::check(example::value_or_exit(second_candidate.campaign(), "campaign") > term,
                    "the term increases");
-    example::check(second_candidate.leads(), "the successor leads");
+    example::check(second_candidate.is_leader(), "the successor leads");
   });
   leader_observed.get_future().wait();
   std::this_thread::sleep_for(std::chrono::milliseconds(50));  // let the successor queue up
@@ -78,7 +76,7 @@ void show_barrier(const example::Cluster& cluster) {
     parties.emplace_back([&arrived, &node, &name] {
       quorate::Barrier barrier(*node, name, 3);
       ++arrived;
-      example::value_or_exit(barrier.wait(Duration::seconds(30)), "barrier");
+      example::value_or_exit(barrier.wait(30s), "barrier");
       example::check(arrived == 3, "no party passes the barrier before all have arrived");
     });
   }

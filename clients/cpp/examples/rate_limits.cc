@@ -13,7 +13,7 @@ using quorate::Duration;
 int main(int count, char** arguments) {
   const example::Cluster cluster = example::open_cluster(count, arguments);
   // A burst of twenty requests, then one per hour.
-  const quorate::RateLimit limit = {.burst = 20, .tokens = 1, .period = Duration::seconds(3600)};
+  const quorate::RateLimit limit = {.burst = 20, .tokens = 1, .period = 3600s};
 
   const std::string user = example::unique_name("user:7");
   std::atomic<int> served = 0;

@@ -8,7 +8,6 @@
 #include "clients/cpp/examples/example.h"
 
 using quorate::Client;
-using quorate::Duration;
 using quorate::Pending;
 using quorate::Task;
 
@@ -31,18 +30,18 @@ int main(int count, char** arguments) {
         quorate::Database::open({.directory = count > 1 ? arguments[1] : "example-data",
                                  .settings = {{"resp.listen", "127.0.0.1:0"}}}),
         "open");
-    example::check(embedded_node->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
+    example::check(embedded_node->wait_ready(30s).ok(), "the node becomes ready");
     address = "127.0.0.1:" + std::to_string(embedded_node->resp_port());
   }
   const auto client = example::value_or_exit(Client::connect({.nodes = {address}}), "connect");
 
   const std::string key = example::unique_name("greeting");
-  example::value_or_exit(client->set(key, "hello", {.ttl = Duration::seconds(60)}).wait(), "set");
-  const auto value = example::value_or_exit(client->get(key).wait(), "get");
-  example::check(value == "hello", "get returns the value that was set");
-  example::check(
-      !example::value_or_exit(client->set(key, "other", {.if_absent = true}).wait(), "set"),
-      "a failed condition returns false, not an error");
+  example::value_or_exit(client->put(key, "hello", {.ttl = 60s}).wait(), "put");
+  const auto entry = example::value_or_exit(client->get(key).wait(), "get");
+  example::check(entry.value == "hello", "get returns the value that was written");
+  const auto second = client->put(key, "other", {.if_absent = true}).wait();
+  example::check(second.status().code() == quorate::Code::kAlreadyExists,
+                 "the condition is checked");
 
   // Start all calls before waiting for any, so that they share packets and rounds of consensus.
   std::vector<Pending<int64_t>> visits;
@@ -53,9 +52,10 @@ int main(int count, char** arguments) {
   for (Pending<int64_t>& visit : visits) {
     example::value_or_exit(visit.wait(), "increment");
   }
-  const int64_t moved = move_one(*client, page, page + "-moved").wait();
+  const int64_t moved =
+      example::value_or_exit(move_one(*client, page, page + "-moved").wait(), "move");
   example::check(moved == 1, "one visit was moved");
-  example::check(example::value_or_exit(client->get(page).wait(), "get") == "999",
+  example::check(example::value_or_exit(client->get(page).wait(), "get").value == "999",
                  "each increment was applied once");
   std::cout << "remote: ok\n";
   return 0;

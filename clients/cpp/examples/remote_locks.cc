@@ -11,14 +11,13 @@
 #include "clients/cpp/examples/example.h"
 
 using quorate::Client;
-using quorate::Duration;
 using quorate::LockSession;
 
 namespace {
 
 std::unique_ptr<LockSession> session_at(const std::string& address) {
-  return example::value_or_exit(
-      LockSession::connect({.nodes = {address}}, {.lease = Duration::seconds(10)}), "session");
+  return example::value_or_exit(LockSession::connect({.nodes = {address}}, {.lease = 10s}),
+                                "session");
 }
 
 // Each worker passes its fencing token with the write, so the cluster rejects a former lock
@@ -31,8 +30,8 @@ void show_mutual_exclusion(const std::string& address, Client& client) {
       const auto session = session_at(address);
       for (int round = 0; round < 5; ++round) {
         const auto held = example::value_or_exit(session->acquire(name), "acquire");
-        const quorate::Fence fence = held.fence();
-        example::value_or_exit(client.increment(name + "/turns", 1, &fence).wait(), "write");
+        example::value_or_exit(client.increment(name + "/turns", 1, {.fence = held.fence()}).wait(),
+                               "write");
       }
     });
   }
@@ -40,7 +39,7 @@ void show_mutual_exclusion(const std::string& address, Client& client) {
     worker.join();
   }
   const auto counter = example::value_or_exit(client.get(name + "/turns").wait(), "get");
-  example::check(counter == "20", "all 20 turns under the lock were counted");
+  example::check(counter.value == "20", "all 20 turns under the lock were counted");
 }
 
 void show_semaphore(const std::string& address) {
@@ -68,7 +67,7 @@ void show_leader_election(const std::string& address) {
   quorate::Election first_candidate(*first, name);
   quorate::Election second_candidate(*second, name);
   const uint64_t term = example::value_or_exit(first_candidate.campaign(), "campaign");
-  example::check(second_candidate.leader()->first == first->owner(),
+  example::check(second_candidate.leader()->owner == first->owner(),
                  "another session sees the leader");
   first_candidate.resign();
   example::check(example::value_or_exit(second_candidate.campaign(), "campaign") > term,
@@ -85,7 +84,7 @@ int main(int count, char** arguments) {
         quorate::Database::open({.directory = count > 1 ? arguments[1] : "example-data",
                                  .settings = {{"resp.listen", "127.0.0.1:0"}}}),
         "open");
-    example::check(embedded_node->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
+    example::check(embedded_node->wait_ready(30s).ok(), "the node becomes ready");
     address = "127.0.0.1:" + std::to_string(embedded_node->resp_port());
   }
   const auto client = example::value_or_exit(Client::connect({.nodes = {address}}), "connect");

@@ -29,7 +29,7 @@ class Sessions {
     example::value_or_exit(database_.touch(key(id), ttl_), "keep alive");
     return entry->value;
   }
-  void end(const std::string& id) { example::value_or_exit(database_.remove(key(id)), "end"); }
+  void end(const std::string& id) { example::value_or_exit(database_.delete_key(key(id)), "end"); }
 
  private:
   static std::string key(const std::string& id) { return "session:" + id; }
@@ -42,7 +42,7 @@ class Sessions {
 
 int main(int count, char** arguments) {
   const example::Cluster cluster = example::open_cluster(count, arguments);
-  const Duration ttl = Duration::seconds(3);  // a real service would use half an hour
+  const Duration ttl = 3s;  // a real service would use half an hour
   Sessions first_node(*cluster.front(), ttl);
   Sessions last_node(*cluster.back(), ttl);
 

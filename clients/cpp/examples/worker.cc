@@ -7,7 +7,6 @@
 #include "clients/cpp/examples/example.h"
 
 using quorate::Client;
-using quorate::Duration;
 using quorate::Queue;
 using quorate::QueueMessage;
 
@@ -22,8 +21,8 @@ uint64_t process_jobs(Queue& jobs) {
   Queue::Messages batch;
   do {
     // One request acknowledges the previous batch and receives the next.
-    batch = example::value_or_exit(
-        jobs.receive({.limit = 32, .wait = Duration::seconds(2), .ack = &batch}).wait(), "receive");
+    batch = example::value_or_exit(jobs.consume({.limit = 32, .wait = 2s, .ack = &batch}).wait(),
+                                   "consume");
     for (const QueueMessage& job : batch) {
       resize(job);
     }
@@ -43,14 +42,14 @@ int main(int count, char** arguments) {
         quorate::Database::open({.directory = count > 1 ? arguments[1] : "example-data",
                                  .settings = {{"resp.listen", "127.0.0.1:0"}}}),
         "open");
-    example::check(embedded_node->wait_ready(Duration::seconds(30)).ok(), "the node becomes ready");
+    example::check(embedded_node->wait_ready(30s).ok(), "the node becomes ready");
     address = "127.0.0.1:" + std::to_string(embedded_node->resp_port());
   }
   const auto client = example::value_or_exit(Client::connect({.nodes = {address}}), "connect");
   Queue jobs(*client, name);
   if (embedded_node != nullptr) {
-    example::value_or_exit(jobs.send("cat.png", {.key = "user-7"}).wait(), "send");
-    example::value_or_exit(jobs.send_many({"dog.png", "owl.png"}).wait(), "send a batch");
+    example::value_or_exit(jobs.produce("cat.png", {.key = "user-7"}).wait(), "produce");
+    example::value_or_exit(jobs.produce_many({"dog.png", "owl.png"}).wait(), "produce a batch");
   }
   const uint64_t done = process_jobs(jobs);
   example::check(embedded_node == nullptr || done == 3, "all jobs were done");

@@ -3,12 +3,12 @@
 // stale: a read that begins after a write has returned sees that write, on every node.
 //
 //   auto cache = database.cache("sessions");
-//   (*cache)->put("user-7", "ada", {.ttl = Duration::seconds(600)});
+//   (*cache)->put("user-7", "ada", {.ttl = 10min});
 //   auto user = (*cache)->get("user-7");      // user->has_value()
 //
 // get() normally runs on the calling thread if this node has cached the key, or leads it. Any other
-// call goes to the node's thread and blocks until it returns. You can call from any thread except
-// the node's. A Database must outlive its caches. docs/reference/cache.md explains regions.
+// call goes to the node's thread and blocks until it returns. You can call from any thread, but
+// not from a callback (database.h). docs/reference/cache.md explains regions.
 #pragma once
 
 #include <cstdint>
@@ -17,16 +17,16 @@
 #include <optional>
 #include <string>
 #include <string_view>
-#include <utility>
 #include <vector>
 
-#include "base/status.h"
-#include "base/time.h"
+#include "quorate/duration.h"
+#include "quorate/keys.h"
+#include "quorate/status.h"
 
 namespace quorate {
 
 struct CacheOptions {
-  Duration ttl = {};                       // zero: the default of the region
+  std::optional<Duration> ttl = {};        // without it, the default of the region applies
   Duration lease = Duration::seconds(10);  // how long get_or_load() may spend in `load`
   Duration timeout = Duration::seconds(10);
 };
@@ -57,7 +57,6 @@ struct CacheUsage {
 class Cache {
  public:
   using Value = std::optional<std::string>;
-  using Keys = std::vector<std::string>;
 
   ~Cache();
   Cache(const Cache&) = delete;
@@ -69,7 +68,7 @@ class Cache {
   Result<uint64_t> put(std::string_view key, std::string_view value,
                        const CacheOptions& options = {});
   // Returns true if the key existed.
-  Result<bool> remove(std::string_view key);
+  Result<bool> delete_key(std::string_view key);
   // Like get(), but also returns the version, which cas() needs.
   [[nodiscard]] Result<std::optional<CacheEntry>> get_entry(std::string_view key);
   // Compare and swap: stores the value if the key still has this version. Version 0 means that the
@@ -79,10 +78,9 @@ class Cache {
 
   // Returns the values in the order of the keys; a missing key has no value.
   [[nodiscard]] Result<std::vector<Value>> get_many(const Keys& keys);
-  // put_many() returns the number of values stored, remove_many() the number of keys that existed.
-  using Pairs = std::vector<std::pair<std::string, std::string>>;
+  // put_many() returns the number of values stored, delete_many() the number of keys that existed.
   Result<uint64_t> put_many(const Pairs& pairs, const CacheOptions& options = {});
-  Result<uint64_t> remove_many(const Keys& keys);
+  Result<uint64_t> delete_many(const Keys& keys);
   // Removes all keys that begin with the prefix, which must not be empty.
   Result<uint64_t> invalidate(std::string_view prefix);
 
@@ -90,6 +88,7 @@ class Cache {
   [[nodiscard]] Result<std::vector<CacheUsage>> stats();
   // Returns the cached value. On a miss, calls `load` and stores its result. If several callers in
   // the cluster miss at the same time, only one of them runs `load`, and the others wait for it.
+  // If `load` fails or throws, the next caller can load the key immediately.
   Result<std::string> get_or_load(std::string_view key,
                                   const std::function<Result<std::string>()>& load,
                                   const CacheOptions& options = {});

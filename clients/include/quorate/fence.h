@@ -9,9 +9,10 @@
 
 namespace quorate {
 
+// A call fails with kInvalidArgument if its fence has no lock or the token 0.
 struct Fence {
   std::string lock = {};
-  uint64_t token = 0;  // zero: no condition
+  uint64_t token = 0;
   uint32_t domain = 0;
 };
 

@@ -16,34 +16,40 @@
 // the protected resource should reject tokens older than the newest it has seen. For keys and
 // queues, pass a Fence to get this check.
 //
-// Calls block, and you can make them from any thread except the event loop thread of an embedded
-// node. A session waits for one lock at a time, so use one session per thread; threads that exclude
-// each other need a session each. A Database must outlive its sessions, and a session must outlive
-// the locks that it holds.
+// Calls block, and you can make them from any thread, but not from a callback (database.h). A
+// session waits for one lock at a time, so use one session per thread. A thread can acquire its own
+// locks again. If it asks for a lock that another thread has acquired with the same session, the
+// call fails with kInvalidArgument.
 #pragma once
 
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
 
-#include "base/status.h"
-#include "base/time.h"
 #include "quorate/client.h"
 #include "quorate/database.h"
+#include "quorate/duration.h"
 #include "quorate/fence.h"
+#include "quorate/status.h"
 
 namespace quorate {
 
-class LockSession;
+namespace internal {
+struct LockGrant;
+struct LockSessionState;
+}  // namespace internal
+
+inline constexpr Duration kWaitForever = Duration::max();
 
 struct LockSessionOptions {
-  // The name of the owner. If it is empty, a unique one is generated. A name that is already in use
+  // The name of the owner. Without it, a unique one is generated. A name that is already in use
   // is rejected (kAlreadyExists), because both sessions would share all locks. The name of a
   // process that died stays in use until its lease expires.
-  std::string owner = {};
+  std::optional<std::string> owner = {};
   // If this process dies, its locks are released after about this time.
   Duration lease = Duration::seconds(10);
   uint32_t domain = 0;
@@ -90,12 +96,19 @@ struct LockInfo {
   std::vector<HolderOrWaiter> waiters = {};
 };
 
-struct LockOptions {
-  bool shared = false;
-  Duration wait = Duration::seconds(86'400);  // zero: do not wait
+struct LockHolder {
+  std::string owner = {};
+  uint64_t token = 0;
+  bool operator==(const LockHolder&) const = default;
 };
 
-// One or more locks that are held. The destructor releases them.
+struct LockOptions {
+  bool shared = false;
+  Duration wait = kWaitForever;  // zero or less: do not wait
+};
+
+// One or more locks that are held. The destructor releases them. A guard may outlive its session,
+// and its methods are thread-safe.
 class LockGuard {
  public:
   LockGuard() = default;
@@ -107,18 +120,19 @@ class LockGuard {
   // upgrade. If several locks are held, it is the token of the first.
   [[nodiscard]] uint64_t token() const;
   // The fence for writes under the lock: database.put(key, value, {.fence = held->fence()}).
+  // It stays the same after release(), so a late write is refused once a successor has written.
   [[nodiscard]] Fence fence() const;
   // Returns true once another owner may hold any of these locks, because the lease has expired or a
-  // lock was broken. Also true after release().
+  // lock was broken. Also true after release(), and once the session is destroyed.
   [[nodiscard]] bool lost() const;
+  // If no node responds, or if it is called in a callback, the session completes the release in the
+  // background.
   void release();
 
  private:
   friend class LockSession;
-  friend class SessionGrants;
-  struct Grant;
-  LockSession* session_ = nullptr;
-  std::shared_ptr<Grant> grant_;  // set whenever session_ is set
+  std::shared_ptr<internal::LockSessionState> session_;
+  std::shared_ptr<internal::LockGrant> grant_;  // set whenever session_ is set
 };
 
 class LockSession {
@@ -130,7 +144,8 @@ class LockSession {
   // does not count towards `timeout`.
   [[nodiscard]] static Result<std::unique_ptr<LockSession>> connect(const ClientOptions& cluster,
                                                                     LockSessionOptions options);
-  ~LockSession();  // releases all its locks
+  // Releases all its locks. An embedded session must not be destroyed in a callback.
+  ~LockSession();
   LockSession(const LockSession&) = delete;
   LockSession& operator=(const LockSession&) = delete;
 
@@ -146,8 +161,7 @@ class LockSession {
     std::vector<std::string> exclusive = {};
     std::vector<std::string> shared = {};
   };
-  [[nodiscard]] Result<LockGuard> acquire_many(const Names& names,
-                                               Duration wait = LockOptions().wait);
+  [[nodiscard]] Result<LockGuard> acquire_many(const Names& names, Duration wait = kWaitForever);
   struct Permits {
     uint64_t count = 1;
     uint64_t limit = 1;  // total permits; all users of the semaphore must agree on it
@@ -159,26 +173,27 @@ class LockSession {
   // shared again and keeps the token.
   [[nodiscard]] Result<uint64_t> upgrade(const std::string& name, Duration wait);
   [[nodiscard]] Result<uint64_t> downgrade(const std::string& name);
-  // Returns the owner name and the fencing token of the lock's first holder; kNotFound if the lock
-  // is not held.
-  [[nodiscard]] Result<std::pair<std::string, uint64_t>> holder(const std::string& name);
+  // Returns the lock's first holder; kNotFound if the lock is not held.
+  [[nodiscard]] Result<LockHolder> holder(const std::string& name);
 
   // info(), list(), break_lock() and watch() work on the locks of all owners, not only this
   // session's. info() returns kNotFound if the lock has neither holders nor waiters.
   [[nodiscard]] Result<LockInfo> info(const std::string& name);
   // Lists one page of the locks in use whose names begin with `prefix`, sorted by name. The page
   // starts after the name `after`. An empty page means that there are no more locks.
-  [[nodiscard]] Result<std::vector<LockState>> list(const std::string& prefix,
-                                                    const std::string& after = {});
-  // Forcibly takes the lock from `owner`, or from all holders if `owner` is empty. Use this only if
+  [[nodiscard]] Result<std::vector<LockState>> list(const std::optional<std::string>& prefix = {},
+                                                    const std::optional<std::string>& after = {});
+  // Forcibly takes the lock from `owner`, or from all holders if it is not set. Use this only if
   // you know that these holders are dead. Returns the number of holders that lost the lock.
-  [[nodiscard]] Result<uint64_t> break_lock(const std::string& name, const std::string& owner = {});
-  // watch() calls `see` for each lock in use whose name begins with `prefix`. It calls `see` again
-  // whenever such a lock changes or becomes free. watch() polls four times per second, so it may
-  // miss short-lived states. It returns when `see` returns false or `period` has passed.
-  using See = std::function<bool(const LockState&)>;
-  [[nodiscard]] Status watch(const std::string& prefix, const See& see,
-                             Duration period = LockOptions().wait);
+  [[nodiscard]] Result<uint64_t> break_lock(const std::string& name,
+                                            const std::optional<std::string>& owner = {});
+  // watch() calls `on_change` for each lock in use whose name begins with `prefix`. It calls
+  // `on_change` again whenever such a lock changes or becomes free. watch() polls four times per
+  // second, so it may miss short-lived states. It returns when `on_change` returns false or
+  // `period` has passed.
+  using OnChange = std::function<bool(const LockState&)>;
+  [[nodiscard]] Status watch(const std::optional<std::string>& prefix, const OnChange& on_change,
+                             Duration period = kWaitForever);
 
   [[nodiscard]] const std::string& owner() const;
   [[nodiscard]] uint32_t domain() const;
@@ -186,14 +201,13 @@ class LockSession {
   [[nodiscard]] bool lost() const;
 
  private:
-  friend class LockGuard;
-  struct State;
-  explicit LockSession(std::unique_ptr<State> state);
+  using State = internal::LockSessionState;
+  [[nodiscard]] static Result<std::unique_ptr<LockSession>> start(std::shared_ptr<State> state);
+  explicit LockSession(std::shared_ptr<State> state);
   [[nodiscard]] LockGuard hold(const std::vector<std::string>& names, uint64_t count,
                                uint64_t token);
-  void release(const std::shared_ptr<LockGuard::Grant>& grant);
 
-  std::unique_ptr<State> state_;
+  const std::shared_ptr<State> state_;
 };
 
 // Allows several readers or one writer. A waiting writer is not starved.
@@ -201,10 +215,10 @@ class ReadWriteLock {
  public:
   ReadWriteLock(LockSession& session, std::string name)
       : session_(session), name_(std::move(name)) {}
-  [[nodiscard]] Result<LockGuard> read(Duration wait = LockOptions().wait) {
+  [[nodiscard]] Result<LockGuard> read(Duration wait = kWaitForever) {
     return session_.acquire(name_, {true, wait});
   }
-  [[nodiscard]] Result<LockGuard> write(Duration wait = LockOptions().wait) {
+  [[nodiscard]] Result<LockGuard> write(Duration wait = kWaitForever) {
     return session_.acquire(name_, {false, wait});
   }
 
@@ -219,8 +233,7 @@ class Semaphore {
  public:
   Semaphore(LockSession& session, std::string name, uint64_t limit)
       : session_(session), name_(std::move(name)), limit_(limit) {}
-  [[nodiscard]] Result<LockGuard> acquire(uint64_t permits = 1,
-                                          Duration wait = LockOptions().wait) {
+  [[nodiscard]] Result<LockGuard> acquire(uint64_t permits = 1, Duration wait = kWaitForever) {
     return session_.acquire_permits(name_, {permits, limit_}, {false, wait});
   }
 
@@ -231,16 +244,19 @@ class Semaphore {
 };
 
 // Elects one of many candidates as leader. The leader is the one that holds the lock `name`, and
-// the lock's fencing token serves as its term.
+// the lock's fencing token serves as its term. While campaign() runs, no other thread may use the
+// object.
 class Election {
  public:
   Election(LockSession& session, std::string name) : session_(session), name_(std::move(name)) {}
   // Waits to be elected, and returns the term.
-  [[nodiscard]] Result<uint64_t> campaign(Duration wait = LockOptions().wait);
+  [[nodiscard]] Result<uint64_t> campaign(Duration wait = kWaitForever);
   void resign() { held_.release(); }
-  [[nodiscard]] bool leads() const { return held_.token() != 0 && !held_.lost(); }
+  [[nodiscard]] bool is_leader() const { return !held_.lost(); }
+  // The fence of this candidate's last term, for the writes of a leader.
+  [[nodiscard]] Fence fence() const { return held_.fence(); }
   // Returns owner and term of the leader; kNotFound if there is none.
-  [[nodiscard]] Result<std::pair<std::string, uint64_t>> leader() { return session_.holder(name_); }
+  [[nodiscard]] Result<LockHolder> leader() { return session_.holder(name_); }
 
  private:
   LockSession& session_;
@@ -260,8 +276,8 @@ class Barrier {
   [[nodiscard]] Result<uint32_t> wait(Duration timeout);
 
  private:
-  const std::function<Result<int64_t>()> come_;
-  const std::function<Result<int64_t>()> arrived_;
+  const std::function<Result<int64_t>()> arrive_;
+  const std::function<Result<int64_t>()> count_arrivals_;
   const uint32_t parties_;
   int64_t arrival_ = 0;  // the arrival counter after this party arrived; 0 if it is not waiting
 };

@@ -8,7 +8,8 @@
 //   visit(client, "home").wait();                // or co_await it, or start() it
 //
 // wait() blocks its thread; co_await does not. After a co_await, the coroutine continues on the
-// client's I/O thread, and must not block it: do not call wait() after a co_await.
+// thread that completed the call, which is the client's I/O thread or the thread of an embedded
+// node. It must not block that thread, so wait() and all other blocking calls fail there.
 #pragma once
 
 #include <condition_variable>
@@ -17,19 +18,43 @@
 #include <memory>
 #include <mutex>
 #include <optional>
+#include <type_traits>
 #include <utility>
 
-#include "base/status.h"
+#include "quorate/status.h"
 
 namespace quorate {
+
+namespace internal {
+
+// Returns true on the I/O thread of a client, and on the thread of an embedded node.
+[[nodiscard]] bool is_event_loop_thread();
+
+// The part of a Task's promise that stores the value of co_return.
+template <class T>
+struct TaskValue {
+  void return_value(T returned) { value.emplace(std::move(returned)); }
+  T release_value() { return std::move(*value); }
+  std::optional<T> value;
+};
+template <>
+struct TaskValue<void> {
+  void return_void() {}
+  void release_value() {}
+};
+
+}  // namespace internal
 
 template <class T>
 class [[nodiscard]] Pending {
  public:
-  // The state shared with the asynchronous operation, which must call fill() exactly once.
+  using Outcome = std::conditional_t<std::is_void_v<T>, Status, Result<T>>;
+
+  // Internal: the state shared with the asynchronous operation, which must call fill() exactly
+  // once.
   class Slot {
    public:
-    void fill(Result<T> result) {
+    void fill(Outcome result) {
       std::coroutine_handle<> waiter;
       {
         const std::lock_guard lock(mutex_);
@@ -47,7 +72,7 @@ class [[nodiscard]] Pending {
     friend class Pending;
     std::mutex mutex_;
     std::condition_variable filled_;
-    std::optional<Result<T>> result_;
+    std::optional<Outcome> result_;
     std::coroutine_handle<> waiter_;
   };
 
@@ -57,10 +82,13 @@ class [[nodiscard]] Pending {
     const std::lock_guard lock(slot_->mutex_);
     return slot_->result_.has_value();
   }
-  // Blocks until the result is available and returns it. Call wait() only once, and never on the
-  // client's I/O thread.
-  Result<T> wait() {
+  // Blocks until the result is available and returns it. Call wait() only once. On a thread that
+  // must not block, it fails with kUnknownOutcome, because the call continues.
+  Outcome wait() {
     std::unique_lock lock(slot_->mutex_);
+    if (!slot_->result_.has_value() && internal::is_event_loop_thread()) {
+      return Status(Code::kUnknownOutcome, "wait() must not block in a callback or after co_await");
+    }
     slot_->filled_.wait(lock, [this] { return slot_->result_.has_value(); });
     return std::move(*slot_->result_);
   }
@@ -74,7 +102,7 @@ class [[nodiscard]] Pending {
     slot_->waiter_ = waiter;
     return true;
   }
-  Result<T> await_resume() {
+  Outcome await_resume() {
     const std::lock_guard lock(slot_->mutex_);
     return std::move(*slot_->result_);
   }
@@ -85,10 +113,10 @@ class [[nodiscard]] Pending {
 
 // A Task is lazy: it starts only on co_await, wait() or start(). An exception that escapes from it
 // terminates the program.
-template <class T = bool>
+template <class T = void>
 class [[nodiscard]] Task {
  public:
-  class promise_type {
+  class promise_type : public internal::TaskValue<T> {
    public:
     Task get_return_object() { return Task(Handle::from_promise(*this)); }
     std::suspend_always initial_suspend() noexcept { return {}; }
@@ -102,12 +130,10 @@ class [[nodiscard]] Task {
       };
       return FinalAwaiter{};
     }
-    void return_value(T value) { value_.emplace(std::move(value)); }
     void unhandled_exception() { std::terminate(); }
 
    private:
     friend class Task;
-    std::optional<T> value_;
     std::coroutine_handle<> next_ = std::noop_coroutine();
   };
 
@@ -124,7 +150,7 @@ class [[nodiscard]] Task {
     handle_.promise().next_ = next;
     return handle_;
   }
-  T await_resume() { return std::move(*handle_.promise().value_); }
+  T await_resume() { return handle_.promise().release_value(); }
 
   // Starts the task and returns its pending result. The task runs on this thread until it first
   // suspends. After each co_await, it continues on the thread that completed the awaited call.
@@ -133,7 +159,7 @@ class [[nodiscard]] Task {
     run(std::move(*this), slot);
     return Pending<T>(slot);
   }
-  T wait() && { return std::move(*this).start().wait().value(); }
+  typename Pending<T>::Outcome wait() && { return std::move(*this).start().wait(); }
 
  private:
   using Handle = std::coroutine_handle<promise_type>;
@@ -150,7 +176,12 @@ class [[nodiscard]] Task {
 
   explicit Task(Handle handle) : handle_(handle) {}
   static Detached run(Task task, std::shared_ptr<typename Pending<T>::Slot> slot) {
-    slot->fill(co_await task);
+    if constexpr (std::is_void_v<T>) {
+      co_await task;
+      slot->fill(Status::success());
+    } else {
+      slot->fill(co_await task);
+    }
   }
 
   Handle handle_;

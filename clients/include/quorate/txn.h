@@ -29,10 +29,10 @@ struct Reply {
 // sharing a {tag}.
 struct Txn {
   struct Compare {
-    enum class Property : uint8_t { kVersion, kCreated, kRevision, kValue };
+    enum class Property : uint8_t { kVersion, kCreated, kModified, kValue };
     enum class Relation : uint8_t { kEqual, kNotEqual, kLess, kGreater };
     std::string key;
-    Property what = Property::kVersion;  // A key that does not exist has version and revisions 0.
+    Property property = Property::kVersion;  // all numbers of a missing key are 0
     Relation relation = Relation::kEqual;
     uint64_t number = 0;
     std::string value = {};

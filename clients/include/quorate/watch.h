@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Watch: a stream of changes to keys. Each change is delivered once, in order within each group.
 //
-//   auto watch = client.watch("user:").wait();
+//   auto watch = client.watch({.prefix = "user:"}).wait();
 //   while (true) {
 //     auto change = (*watch)->next().wait();        // or co_await it, in a Task
 //     if (!change.ok()) { ... }                     // the watch has ended; see the status
@@ -13,7 +13,7 @@
 // change.
 //
 // If you read slowly, the watch pauses. Each Raft group keeps 4 MiB of recent changes. If you fall
-// further behind than that, next() fails with precondition_failed, and you must read the keys again
+// further behind than that, next() fails with kPreconditionFailed, and you must read the keys again
 // and create a new watch.
 #pragma once
 
@@ -27,7 +27,7 @@ namespace quorate {
 
 class Watch {
  public:
-  class State;
+  class State;  // internal
 
   explicit Watch(std::shared_ptr<State> state) : state_(std::move(state)) {}
   // Cancels the watch. No thread may be waiting in next() at that time.
@@ -36,7 +36,7 @@ class Watch {
   Watch& operator=(const Watch&) = delete;
 
   // Returns the next change, as soon as there is one. Only one call may be pending at a time.
-  [[nodiscard]] Pending<Change> next();
+  Pending<Change> next();
   // Returns the position after the last change that next() has returned. Pass it to watch() as
   // `after` to resume from there.
   [[nodiscard]] std::string cursor() const;

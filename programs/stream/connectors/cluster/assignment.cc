@@ -43,15 +43,19 @@ Assignment assignment_of(const verbs::Assignment& job, const WorkerOptions& work
 }
 
 Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::string& keyspace) {
+  const auto unless_empty = [](const std::string& text) {
+    return text.empty() ? std::nullopt : std::optional(text);
+  };
   ClientOptions options{.nodes = {},
-                        .keyspace = keyspace,
+                        .keyspace = unless_empty(keyspace),
                         .token = getenv_or_empty("QUORATE_TOKEN"),
                         .user = getenv_or_empty("QUORATE_USER"),
                         .password = getenv_or_empty("QUORATE_PASSWORD"),
-                        .tls = !worker.tls_authority.empty(),
-                        .tls_authority = worker.tls_authority,
-                        .tls_certificate = worker.tls_certificate,
-                        .tls_key = worker.tls_key};
+                        .tls_authority = unless_empty(worker.tls_authority)};
+  if (options.tls_authority) {
+    options.tls_certificate = unless_empty(worker.tls_certificate);
+    options.tls_key = unless_empty(worker.tls_key);
+  }
   for (size_t begin = 0; begin <= worker.nodes.size();) {
     const size_t end = std::min(worker.nodes.find(',', begin), worker.nodes.size());
     options.nodes.push_back(worker.nodes.substr(begin, end - begin));

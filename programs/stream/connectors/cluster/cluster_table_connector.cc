@@ -217,15 +217,24 @@ class RedisKeySink final : public Sink {
     rows_.insert_or_assign(std::move(name), std::move(values));
   }
 
-  [[nodiscard]] const Fence* fence() const { return fence_.token == 0 ? nullptr : &fence_; }
+  [[nodiscard]] WriteOptions write_options() const {
+    if (fence_.token == 0) {
+      return {};
+    }
+    return {.fence = fence_};
+  }
 
-  Pending<bool> write_string(const Row& row) const {
-    const std::string_view key = Reader(row.first).bytes();
+  Pending<Reply> write_string(const Row& row) const {
+    const std::string key(Reader(row.first).bytes());
     const std::string_view value = Reader(row.second).bytes();
     if (value.empty()) {
-      return client_.remove(key, fence());
+      return client_.write({"DEL", key}, 1, write_options());
     }
-    return client_.set(key, value.substr(1), {.ttl = encoding_.ttl, .fence = fence()});
+    std::vector<std::string> command = {"SET", key, std::string(value.substr(1))};
+    if (encoding_.ttl != Duration()) {
+      command.insert(command.end(), {"PX", std::to_string(encoding_.ttl.millis())});
+    }
+    return client_.write(command, 1, write_options());
   }
 
   // Replaces the whole hash atomically, so that no reader sees a mix of old and new fields.
@@ -246,7 +255,7 @@ class RedisKeySink final : public Sink {
     if (encoding_.ttl != Duration()) {
       txn.then.push_back({"PEXPIRE", key, std::to_string(encoding_.ttl.millis())});
     }
-    return client_.txn(txn, fence());
+    return client_.txn(txn, write_options());
   }
 
   Pending<Reply> write_member(const Row& row) const {
@@ -255,19 +264,19 @@ class RedisKeySink final : public Sink {
     const std::string member(name.bytes().substr(1));
     const std::string_view score = Reader(row.second).bytes();
     if (score.empty()) {
-      return client_.write({"ZREM", key, member}, 1, fence());
+      return client_.write({"ZREM", key, member}, 1, write_options());
     }
-    return client_.write({"ZADD", key, std::string(score.substr(1)), member}, 1, fence());
+    return client_.write({"ZADD", key, std::string(score.substr(1)), member}, 1, write_options());
   }
 
   // Writes the rows, and retries while the keyspace is full. A job on a worker gives up after
-  // kKeyspaceFullTimeout, is restarted, and writes the rows again. A local job (fence() is null)
+  // kKeyspaceFullTimeout, is restarted, and writes the rows again. A local job (no fence)
   // would not be restarted, so it retries forever.
   Status write(std::vector<Row> rows) {
     const auto send_with = [&](auto function) {
       return send_items(
           std::move(rows), [&](const Row& row) { return (this->*function)(row); },
-          fence() == nullptr ? Clock::duration::max() : Clock::duration(kKeyspaceFullTimeout));
+          fence_.token == 0 ? Clock::duration::max() : Clock::duration(kKeyspaceFullTimeout));
     };
     Status status;
     if (encoding_.type == Type::kString) {

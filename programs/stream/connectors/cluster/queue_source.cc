@@ -218,17 +218,20 @@ class QueueSource final : public Source {
  private:
   using Messages = Queue::Messages;
 
-  [[nodiscard]] const Fence* fence() const {
-    return is_partitioned_ || fence_.token == 0 ? nullptr : &fence_;
+  [[nodiscard]] std::optional<Fence> fence() const {
+    if (is_partitioned_ || fence_.token == 0) {
+      return std::nullopt;
+    }
+    return fence_;
   }
 
   Result<Messages> receive(Duration wait) {
     checkpointed_.record_read(last_read_at_);
     auto messages =
         queue_
-            .receive({.limit = rows_max(), .lease = kMessageLease, .wait = wait, .fence = fence()})
+            .consume({.limit = rows_max(), .lease = kMessageLease, .wait = wait, .fence = fence()})
             .wait();
-    if (messages.status().code() == Code::kInvalidArgument && fence() != nullptr) {
+    if (messages.status().code() == Code::kInvalidArgument && fence().has_value()) {
       RETURN_IF_ERROR(refresh_queue_info(0));
       // Reads carry the job's fencing token, but a partitioned queue rejects tokens. If the queue
       // has been partitioned since the last check, return no messages; the next read omits the
@@ -334,7 +337,7 @@ class QueueSource final : public Source {
       const auto first = messages.begin() + static_cast<ptrdiff_t>(begin);
       const Messages chunk(first, first + static_cast<ptrdiff_t>(std::min(
                                               kernel::kBatchRowsMax, messages.size() - begin)));
-      const Result<uint64_t> acked = queue_.ack(chunk, fence()).wait();
+      const Result<uint64_t> acked = queue_.ack(chunk, {.fence = fence()}).wait();
       if (!acked.ok() && acked.status().code() != Code::kLeaseLost) {
         return map_fence_error(acked);
       }
@@ -364,7 +367,8 @@ class QueueSource final : public Source {
     for (auto found = unacknowledged_.begin(); found != unacknowledged_.end();) {
       messages.push_back({.receipt = found->second});
       if (++found == unacknowledged_.end() || messages.size() == kernel::kBatchRowsMax) {
-        const Status status = queue_.extend(messages, kMessageLease, fence()).wait().status();
+        const Status status =
+            queue_.extend(messages, kMessageLease, {.fence = fence()}).wait().status();
         if (!status.ok() && status.code() != Code::kLeaseLost) {
           return map_fence_error(status);
         }

@@ -108,18 +108,20 @@ Result<std::string> find_key_in(Client& client, const KeyRange& keys) {
     RETURN_IF_ERROR(count);
     return count->integer == 0 ? std::string() : keys.prefix;
   }
-  std::string after;
+  ScanOptions options = {.keys_only = true};
+  if (!keys.prefix.empty()) {
+    options.prefix = keys.prefix;
+  }
   do {
-    const auto page =
-        client.scan({.prefix = keys.prefix, .after = after, .keys_only = true}).wait();
+    const auto page = client.scan(options).wait();
     RETURN_IF_ERROR(page);
     for (const auto& item : page->items) {
       if (item.key != kVersionMarksKey) {
         return item.key;
       }
     }
-    after = page->resume;
-  } while (!after.empty());
+    options.resume = page->resume;
+  } while (options.resume);
   return std::string();
 }
 
@@ -512,7 +514,7 @@ Status TableVersionGuard::fence_off(const VersionMark& version, const std::strin
   for (size_t i = 0; status.ok() && i < partitions->items.size(); ++i) {
     const std::vector<Reply>& slots = partitions->items[i].items;
     const std::string key = unused_key_in(slots.at(0).integer, slots.at(1).integer);
-    status = (*client)->remove(key, &fence).wait().status();
+    status = (*client)->write({"DEL", key}, 1, {.fence = fence}).wait().status();
   }
   if (map_fence_error(status).code() == Code::kLeaseLost) {
     return Status(Code::kUnavailable,
