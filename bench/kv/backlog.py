@@ -8,6 +8,7 @@ as large, with the default settings for spilling.
     heap    the peak heap of a node in a fill, a snapshot, a replay, a transfer and a restore
     cpu     the CPU time of the nodes to fill and drain a list, against the same data in memory
     reads   the reads that wait for the disk, after the page cache was dropped
+    random  the cost of reads and overwrites of random keys, if five sixths of them are on disk
     stalls  the longest PING while commands read from a disk that needs 1 ms for each read
 
 Every job has a checksum, and results are not kept. The disk needs 25 GB of free space.
@@ -15,6 +16,7 @@ Every job has a checksum, and results are not kept. The disk needs 25 GB of free
 
 import argparse
 import contextlib
+import itertools
 import multiprocessing
 import os
 import pathlib
@@ -35,7 +37,7 @@ from machine import Machine, build
 from node_metrics import changes_of_leaders, metric
 from redis_flows import FRAMEWORKS, Program
 from redis_servers import wait
-from spill import drop_page_cache, spilled_bytes
+from spill import drop_page_cache, limit_memory, spilled_bytes
 from usage import cpu_seconds
 
 MIB = 1 << 20
@@ -75,6 +77,11 @@ def heap_bytes(pid):
     return int(re.search(r"RssAnon:\s+(\d+)", status)[1]) << 10
 
 
+def disk_read_bytes(pid):
+    counters = pathlib.Path(f"/proc/{pid}/io").read_text()
+    return int(re.search(r"^read_bytes: (\d+)", counters, re.M)[1])
+
+
 def watch_pings(port, stop, longest):
     client = redis.Redis(port=port, protocol=2, socket_timeout=WITHIN, retry=None)
     client.ping()
@@ -95,11 +102,7 @@ class Bench:
         settings = {"cluster.partitions": 1, "memory.state_max": limit or self.limit}
         cluster = Cluster(self.directory / name, count, settings)
         for node in cluster.nodes.values() if self.cgroup and not limit else ():
-            group = self.cgroup / f"{name}{node.number}"
-            group.mkdir(exist_ok=True)
-            control = next(group.glob("memory.max"), group / "memory.limit_in_bytes")
-            control.write_text(str(2 * self.limit))
-            node.wrapper = ["sh", "-c", f'echo $$ >{group}/cgroup.procs && exec "$@"', "sh"]
+            limit_memory(node, self.cgroup / f"{name}{node.number}", 2 * self.limit)
         return cluster
 
     def library(self, name):
@@ -281,6 +284,31 @@ class Bench:
                 pipeline.set(f"{prefix}{number}", os.urandom(JOB_BYTES))
             pipeline.execute()
 
+    def random(self):
+        """The page cache is dropped before each row, and a row reads too few keys to refill it."""
+        count, size = 5 * self.limit // 1_000, 1_000
+        with self.cluster(1) as cluster:
+            node = cluster.start().nodes[1]
+            client, numbers = connect(node), random.sample(range(count), count)
+            for batch in itertools.batched(numbers, BATCH):
+                client.mset({f"key{number}": job(number)[:size] for number in batch})
+            for name in ("GET", "SET"):
+                sample = random.sample(numbers, count // 50)
+                drop_page_cache(node)
+                seconds, read = cpu_seconds(node.process), disk_read_bytes(node.process.pid)
+                for batch in itertools.batched(sample, 100):
+                    values = [job(number)[:size] for number in batch]
+                    pipeline = client.pipeline(transaction=False)
+                    for number, value in zip(batch, values):
+                        pipeline.execute_command(name, f"key{number}", *[value] * (name == "SET"))
+                    assert pipeline.execute() == (values if name == "GET" else [True] * len(batch))
+                micros = (cpu_seconds(node.process) - seconds) / len(sample) * 1e6
+                kibibytes = (disk_read_bytes(node.process.pid) - read) / len(sample) / 1_024
+                report(
+                    f"a random {name} of 1 KB: CPU time, and bytes read from disk",
+                    f"{micros:.0f} us, {kibibytes:.1f} KiB",
+                )
+
     def stalls(self):
         cluster, shim = self.cluster(), build(self.directory)
         machines = [Machine(node, shim) for node in cluster.nodes.values()]
@@ -333,7 +361,7 @@ class Bench:
 
 
 def main():
-    parts = *LIBRARIES, "heap", "cpu", "reads", "stalls"
+    parts = *LIBRARIES, "heap", "cpu", "reads", "random", "stalls"
     parser = argparse.ArgumentParser(
         prog="./dev bench backlog",
         description=__doc__,

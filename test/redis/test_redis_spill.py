@@ -15,7 +15,8 @@ import redis
 from cluster import BINARY, STEADY, Cluster
 from machine import Machine, build
 from node_metrics import changes_of_leaders, metric
-from spill import drop_page_cache, spill_files, spilled_bytes
+from spill import drop_page_cache, restart_from_snapshot, spill_files, spilled_bytes
+from usage import most_resident
 from waiting import wait_until
 
 MIB = 1 << 20
@@ -123,6 +124,10 @@ def test_the_spill_limit_stops_producers_before_workers(directory, spill_max):
         assert spill_max + 11 < count * JOB_BYTES / MIB < spill_max + 16
         assert abs(spilled_bytes(node) / MIB - spill_max) <= (3 if spill_max else 0)
         client = connect(node)
+        with pytest.raises(redis.OutOfMemoryError) as refusal:
+            client.rpush("jobs", job(0))
+        assert ("storage.spill_max" in str(refusal.value)) == (spill_max > 0)
+        assert client.info("memory")["spill_file_bytes"] >= spilled_bytes(node) - MIB
         assert client.hset("worker", "job", client.lpop("jobs")) == 1
         assert client.ltrim("jobs", count // 2, -1)
         wait_until(lambda: accepts_push(client))
@@ -168,6 +173,64 @@ def test_a_policy_evicts_values_that_have_already_spilled(directory):
         # A snapshot keeps evicted values on disk for a while, which must not cause more evictions.
         wait_until(lambda: client.info("memory")["used_memory"] <= LIMIT)
         assert client.dbsize() * JOB_BYTES > LIMIT / 8  # the change history takes half of the limit
+
+
+def test_a_volatile_policy_does_not_keep_a_backlog_in_memory_after_a_restart(directory):
+    with Cluster(directory, 1, SETTINGS) as cluster:
+        node = cluster.start().nodes[1]
+        count = push(connect(node), 48)
+        connect(node).config_set("maxmemory-policy", "volatile-lru")
+        restart_from_snapshot(cluster)
+        wait_until_spilled(node, 32)
+        wait_until(lambda: accepts_push(connect(node)))
+        assert connect(node).lindex("jobs", count - 1) == job(count - 1)
+
+
+@pytest.mark.unsanitized
+def test_a_start_obeys_a_limit_that_was_lowered_at_run_time(directory):
+    with Cluster(directory, 1, {**SETTINGS, "memory.state_max": "256MiB"}) as cluster:
+        node = cluster.start().nodes[1]
+        connect(node).config_set("maxmemory", LIMIT)
+        push(connect(node), 128)
+        restart_from_snapshot(cluster)
+        assert most_resident(node) < 100 * MIB
+        connect(node).config_set("maxmemory", 0)
+        restart_from_snapshot(cluster)
+        assert not spill_files(node)
+
+
+def test_values_that_are_read_return_to_memory_when_the_backlog_has_gone(directory):
+    with Cluster(directory, 1, SETTINGS) as cluster:
+        node = cluster.start().nodes[1]
+        client = connect(node)
+        set_strings(client, BATCH)
+        push(client, 32)
+        wait_until_spilled(node, 16)
+        client.delete("jobs")
+        wait_until(lambda: spilled_bytes(node) <= BATCH * JOB_BYTES * 1.1)
+        assert spilled_bytes(node) > 0
+        keys = [f"key{number}" for number in range(BATCH)]
+        wait_until(lambda: client.mget(keys) and spilled_bytes(node) == 0)
+        assert client.mget(keys) == list(map(job, range(BATCH)))
+
+
+@pytest.mark.disk
+def test_a_weak_read_of_cold_values_needs_no_quorum(directory):
+    with Cluster(directory, 3, SETTINGS) as cluster:
+        node, *others = cluster.start().nodes.values()
+        set_strings(connect(node), 8_192)
+        cluster.wait_healthy()
+        wait_until_spilled(node, 16)
+        for other in others:
+            other.kill()
+        drop_page_cache(node)
+        numbers = range(0, 4_000, 70)
+        keys = [f"key{number}" for number in numbers]
+        assert connect(node).execute_command("READ", "EVENTUAL", "MGET", *keys) == list(
+            map(job, numbers)
+        )
+        wait_until(lambda: metric(node, "quorate_state_cold_reads_total") > 0)
+        skip_without_disk(node)
 
 
 def test_a_damaged_spill_file_ends_the_node_and_a_restart_repairs_it(directory):
