@@ -405,7 +405,7 @@ def test_submit_status_and_cancel_say_what_is_in_the_way(tmp_path, cluster, clie
         assert quorate(cluster, command, "sums", "--pool", "far").returncode == 0
 
 
-@pytest.mark.parametrize("job", ["release-0.3.0", "release-0.2.0"])
+@pytest.mark.parametrize("job", ["release-0.4.0", "release-0.3.0", "release-0.2.0"])
 def test_a_job_resumes_from_a_checkpoint_of_an_earlier_release(tmp_path, job):
     """A cluster of the previous release may hold older checkpoints, such as savepoints."""
 
