@@ -77,6 +77,8 @@ class ColdRecords {
   [[nodiscard]] uint64_t file_bytes() const { return store_.file_bytes(); }
   // The size of all records that were not removed, whether they are in a file yet or not.
   [[nodiscard]] uint64_t record_bytes() const { return record_bytes_; }
+  // All records that are added from now on have at least this address.
+  [[nodiscard]] uint64_t end_address() const { return end_address_; }
   void check_invariants() const { store_.check_invariants(); }
 
  private:

@@ -85,13 +85,15 @@ void roll_back(Table& table, UndoJournal& journal) {
   }
 }
 
-// Replaces and erases a few records, and rolls that back.
+// Changes and erases a few records, and rolls that back.
 void change_and_roll_back(Table& table, Prng& prng) {
   UndoJournal journal;
   table.set_journal(&journal);
   for (int change = 0; change < 10; ++change) {
     const std::string key = "akr"[prng.below(3)] + std::to_string(prng.below(30));
-    if (prng.bernoulli(1, 2)) {
+    if (Table::LookupHint hint = table.locate(key); hint.found() && prng.bernoulli(1, 2)) {
+      table.patch(hint, {0, "patch", table.record_bytes(hint) + 5});
+    } else if (prng.bernoulli(1, 2)) {
       (void)table.erase(key);
     } else if (key.front() == 'r') {
       table.put(key, "other");
@@ -115,6 +117,7 @@ TEST_F(ColdRecordsTest, random_changes_give_the_digest_and_the_snapshots_of_a_ta
   Table hot('r');
   table.track_use();
   disk.table_budget().reload_bytes_max = UINT64_MAX;
+  disk.table_budget().bytes_max = 0;  // each patched record displaces the one before
   std::unique_ptr<SnapshotSource> source;
   std::string image;
   std::string expected_image;

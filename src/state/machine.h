@@ -212,6 +212,7 @@ struct ColdReadProgress {
   // The records to load into the page cache before the next attempt, and how many of them are done.
   std::vector<std::string> table_keys = {};
   size_t loaded_keys = 0;
+  uint64_t extra_blocking_reads = 0;  // see Table::BlockingReadLimit
 };
 
 // The interface through which the node uses a service's machine.

@@ -41,7 +41,8 @@ struct SpillBudget {
 class SpillableTable {
  public:
   // Spills about `bytes` of records, including those that the table would rather keep. Returns how
-  // many bytes it has spilled. REQUIRES: no command of the table is in progress.
+  // many bytes it has spilled. It does nothing once the table has begun its first command after a
+  // restore: a paused command may hold views, and the table now spills by itself.
   virtual uint64_t force_spill(uint64_t bytes) = 0;
 
  protected:
@@ -62,9 +63,9 @@ struct TableSpillBudget {
     const uint64_t limit = is_frequent ? frequent_reload_bytes_max : reload_bytes_max;
     return memory_bytes + bytes <= limit;
   }
-  // Spills from all tables if `state_bytes`, the memory of all state machines, is above
-  // `loading_bytes_max`. Returns true if it has spilled anything. REQUIRES: no command is in
-  // progress, as during the start of a node.
+  // Spills from the tables that are being loaded, or have not been used since, if `state_bytes`,
+  // the memory of all state machines, is above `loading_bytes_max`. Returns true if it has spilled
+  // anything.
   bool make_room_for_loading(uint64_t state_bytes) {
     const uint64_t excess = state_bytes - std::min(state_bytes, loading_bytes_max);
     uint64_t spilled = 0;

@@ -400,11 +400,7 @@ void Table::patch(LookupHint& hint, const RecordPatch& change) {
     preserve_for_snapshot(hint);
   }
   if (is_cold_at(hint.path_.found)) [[unlikely]] {
-    hint.path_.found = replace(hint, {cold_->read(stub_at(hint.path_.found)), {}});
-    // If it spilled again at once, each small change would rewrite the whole record.
-    if (uses_ != nullptr) {
-      uses_->set_frequent(hint.path_.found);
-    }
+    thaw(hint);
   }
   const std::string_view old = record(hint);
   const size_t end = change.offset + change.bytes.size();
@@ -430,6 +426,34 @@ void Table::patch(LookupHint& hint, const RecordPatch& change) {
   entries_.overwrite(ref, change.offset, change.bytes);
   digest_ += digest_of_blocks(key_hash, entries_.record(ref), first, last);
   spill_stats_.spillable_bytes += spillable_size(hint.key_, entries_.record(ref));
+}
+
+// One transaction may patch more cold records than fit into memory, and spill() cannot run during
+// it. So above the memory limit, each record displaces the one that was thawed before it. That
+// happens only once to a record, or a series of small changes would rewrite it each time.
+void Table::thaw(LookupHint& hint) {
+  const ColdStub stub = stub_at(hint.path_.found);
+  hint.path_.found = replace(hint, {cold_->read(stub), {}});
+  if (uses_ != nullptr) {
+    uses_->set_frequent(hint.path_.found);
+  }
+  if (thawed_.bytes == 0) {
+    thawed_.first_new_address = cold_->end_address();
+  }
+  thawed_.bytes += stub.record_bytes;
+  std::optional<std::string> previous_key;
+  if (stub.address < thawed_.first_new_address) {
+    previous_key = std::exchange(thawed_.last_key, std::string(hint.key_));
+  }
+  const TableSpillBudget& budget = spill_disk_->table_budget();
+  if (!previous_key.has_value() || budget.memory_bytes + thawed_.bytes <= budget.bytes_max ||
+      budget.blocks.has_failed_write) {
+    return;
+  }
+  const Ref previous = search(*previous_key).path_.found;
+  if (previous != Slab::kNone && previous != hint.path_.found && previous != buffered_ref_) {
+    spill_entry(previous, SpillScope::kAll);
+  }
 }
 
 // Points the indexes to a new entry with the same key, and frees the old entry.
@@ -514,6 +538,7 @@ void Table::clear() {
   spill_hand_ = 0;
   kept_bytes_in_round_ = frequent_bytes_in_round_ = 0;
   uses_.reset();
+  thawed_ = {};
   keys_to_reload_.clear();
   keys_to_reload_bytes_ = 0;
   bytes_ = 0;
@@ -697,6 +722,7 @@ RecordHead Table::cold_head_at(Ref ref) const {
 }
 
 void Table::collect_cold_garbage() {
+  thawed_ = {};
   if (has_cold_garbage()) {
     ++hashed_version_;
     cold_->collect_garbage();

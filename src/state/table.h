@@ -251,9 +251,9 @@ class Table {
   // attempt finds the records so far in the page cache, and gets further.
   class BlockingReadLimit {
    public:
-    explicit BlockingReadLimit(const Table& table) : table_(table) {
+    explicit BlockingReadLimit(const Table& table, uint64_t extra_reads = 0) : table_(table) {
       if (table.has_spilled()) {
-        table.blocking_reads_end_ = table.cold_->blocking_reads() + kBlockingReadsMax;
+        table.blocking_reads_end_ = table.cold_->blocking_reads() + kBlockingReadsMax + extra_reads;
       }
     }
     ~BlockingReadLimit() { table_.end_read_limit(); }
@@ -469,6 +469,8 @@ class Table {
     }
     return record.size();
   }
+  // Makes a cold record hot, so that it can be patched.
+  void thaw(LookupHint& hint);
   void count_spillable(std::string_view key, std::string_view record);
   // Returns the number of bytes that it has moved to disk.
   size_t spill_entry(Ref ref, SpillScope scope);
@@ -513,7 +515,15 @@ class Table {
   Ref spill_hand_ = 0;                    // the next entry that spill() visits
   uint64_t kept_bytes_in_round_ = 0;      // becomes SpillStats::kept_bytes
   uint64_t frequent_bytes_in_round_ = 0;  // becomes SpillStats::frequent_bytes
-  std::unique_ptr<UseTracker> uses_;      // null until track_use()
+  // The calls of thaw() since collect_cold_garbage(), which runs between batches of commands.
+  struct Thawed {
+    uint64_t bytes = 0;
+    uint64_t first_new_address =
+        0;  // records from this address on have spilled since the first call
+    std::optional<std::string> last_key = {};
+  };
+  Thawed thawed_;
+  std::unique_ptr<UseTracker> uses_;  // null until track_use()
   mutable std::set<std::string, std::less<>> keys_to_reload_;
   mutable size_t keys_to_reload_bytes_ = 0;
   RestoreState restore_;

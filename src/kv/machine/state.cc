@@ -62,6 +62,7 @@ Result<Command> State::decode_command(std::string_view bytes) {
 // be retried at once, because the retry is part of a new entry with a fresh limit.
 bool State::try_begin_command(const ApplyContext& context) {
   if (spiller_.is_report_due() || table_.has_cold_garbage()) [[unlikely]] {
+    spiller_.end_loading();
     spill_if_needed();
   }
   if (!keys_.begin_command(context)) {
@@ -181,7 +182,7 @@ bool State::try_cold_query(std::string_view bytes, Stamp now, state::ColdReadPro
   if (progress.loaded_keys < progress.table_keys.size()) {
     return false;
   }
-  const Table::BlockingReadLimit read_limit(table_);
+  const Table::BlockingReadLimit read_limit(table_, progress.extra_blocking_reads);
   redis_->set_reads_stay_local(progress.accepts_stale);
   attempt();
   redis_->set_reads_stay_local(false);
@@ -193,6 +194,9 @@ bool State::try_cold_query(std::string_view bytes, Stamp now, state::ColdReadPro
   progress.table_keys =
       query.ok() ? queries_.table_keys_read_by(*query, now) : std::vector<std::string>();
   progress.loaded_keys = 0;
+  // The rows of a collection are not predicted. If each attempt may wait a quarter more often than
+  // the last, all attempts together still read each row only a few times.
+  progress.extra_blocking_reads += progress.extra_blocking_reads / 4 + 4;
   return false;
 }
 
@@ -224,7 +228,10 @@ ExecutionMode State::execution_mode_of(std::string_view command) {
   return RedisExecutor::execution_mode_of(command);
 }
 
-void State::begin_speculation() { redis_->begin_speculation(); }
+void State::begin_speculation() {
+  spiller_.end_loading();
+  redis_->begin_speculation();
+}
 
 void State::speculate(std::string_view command, const ApplyContext& context,
                       SpeculationResult& result) {
@@ -344,7 +351,7 @@ void State::restore_begin() {
   table_.restore_begin(kSnapshotHeaderBytes);
   sequencer_.reset({});
   keys_.clear();
-  spiller_.clear();
+  spiller_.begin_restore();
   keyspace_commands_.recompute_pending_work();
 }
 

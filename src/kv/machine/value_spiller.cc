@@ -84,14 +84,14 @@ void ValueSpiller::make_room_for_restore() {
     return;
   }
   const uint64_t bytes = budget_->memory_bytes + budget_->evictable_bytes;
-  const uint64_t excess = bytes - std::min(bytes, budget_->loading_bytes_max);
-  if (excess > budget_->blocks.writing_bytes) {
-    force_spill(excess - budget_->blocks.writing_bytes);
-  }
+  budget_->make_room_for_loading(bytes - std::min(bytes, budget_->blocks.writing_bytes));
 }
 
 // The clock hand may be anywhere, so it needs up to two rounds to pass every record.
 uint64_t ValueSpiller::force_spill(uint64_t bytes) {
+  if (!is_loading_) {
+    return 0;
+  }
   const uint64_t before = table_.spill_stats().spillable_bytes;
   const auto spilled = [&] { return before - table_.spill_stats().spillable_bytes; };
   for (int rounds = 0; rounds < 2 && spilled() < bytes && before - spilled() >= round_bytes_min() &&
@@ -101,6 +101,12 @@ uint64_t ValueSpiller::force_spill(uint64_t bytes) {
       is_in_round_ = false;
     }
   }
+  // The owner of a table that is not in use may not report again soon.
+  Usage usage = usage_;
+  const uint64_t unevictable = std::min(spilled(), usage.memory_bytes);
+  usage.memory_bytes -= unevictable;
+  usage.evictable_bytes -= std::min(spilled() - unevictable, usage.evictable_bytes);
+  report(usage.memory_bytes, usage.evictable_bytes);
   return spilled();
 }
 
@@ -117,9 +123,12 @@ bool ValueSpiller::wants_step() const {
   if (budget_ == nullptr || excess_over(budget_->target_bytes) == 0) {
     return false;
   }
+  // Halfway to the limit, the larger tables evidently have only values in frequent use.
+  const bool is_urgent = excess_over(budget_->target_bytes / 2 + budget_->bytes_max / 2) > 0 &&
+                         budget_->target_bytes < budget_->bytes_max;
   const bool has_its_share =
       usage_.spillable_bytes > 0 &&
-      usage_.spillable_bytes * budget_->spillable_tables >= budget_->spillable_bytes;
+      (is_urgent || usage_.spillable_bytes * budget_->spillable_tables >= budget_->spillable_bytes);
   const bool may_find_values = has_idle_values() || excess_over(budget_->bytes_max) > 0;
   return (has_its_share && may_find_values) || should_recount_kept_bytes();
 }
@@ -142,7 +151,8 @@ void ValueSpiller::step() {
 
 void ValueSpiller::reload() { table_.reload(kSpillStepBytes); }
 
-void ValueSpiller::clear() {
+void ValueSpiller::begin_restore() {
+  is_loading_ = budget_ != nullptr;
   is_in_round_ = false;
   databases_to_scan_.clear();
   evicting_collections_.clear();

@@ -37,7 +37,7 @@ class ValueSpiller final : private state::SpillPolicy, private state::SpillableT
 
   // True if the table has grown enough for a new report() and a call of keep_up().
   [[nodiscard]] bool is_report_due() const {
-    return table_.spill_stats().written_bytes >= report_at_written_bytes_ ||
+    return is_loading_ || table_.spill_stats().written_bytes >= report_at_written_bytes_ ||
            table_.bytes() >= report_at_table_bytes_;
   }
   // Adds this replica to the sums of the budget. The arguments are its memory that eviction cannot
@@ -53,8 +53,10 @@ class ValueSpiller final : private state::SpillPolicy, private state::SpillableT
   void step();
   // Brings back cold values that were read, for a few milliseconds.
   void reload();
-  // Must be called when the table was cleared.
-  void clear();
+  // Must be called when a restore begins, after the table was cleared.
+  void begin_restore();
+  // Must be called before each command, unless !is_report_due().
+  void end_loading() { is_loading_ = false; }
 
  private:
   struct Usage {
@@ -84,7 +86,8 @@ class ValueSpiller final : private state::SpillPolicy, private state::SpillableT
   const EvictionState& eviction_;
   const ChangeSequencer& sequencer_;
   state::TableSpillBudget* const budget_;
-  mutable Usage usage_;  // this replica's part of the budget's sums
+  bool is_loading_ = false;  // no command has begun since begin_restore()
+  mutable Usage usage_;      // this replica's part of the budget's sums
   // The values of SpillStats::written_bytes at the last keep_up(), and for the next one.
   uint64_t written_at_keep_up_ = 0;
   uint64_t report_at_written_bytes_ = 1;

@@ -179,6 +179,12 @@ TEST_F(ValueSpillerTest, values_that_cannot_spill_displace_the_others_in_a_repla
 TEST_F(ValueSpillerTest, a_loaded_table_makes_room_for_the_state_that_is_loaded_after_it) {
   add_elements(500);
   budget.loading_bytes_max = 2'000'000;
+  EXPECT_FALSE(budget.make_room_for_loading(2'600'000)) << "a command of it could be paused";
+  std::string image;
+  for (const auto source = machine.freeze(); source->next(100'000, image);) {
+  }
+  machine.restore_begin();
+  ASSERT_TRUE(machine.restore_piece(image).ok() && machine.restore_end().ok());
   EXPECT_FALSE(budget.make_room_for_loading(2'000'000));
   EXPECT_TRUE(budget.make_room_for_loading(2'600'000));
   disk.work();
@@ -217,6 +223,37 @@ TEST_F(ValueSpillerTest, a_query_of_many_cold_values_reads_each_of_them_about_on
   std::string commands;
   redis::append_command(mget, commands);
   EXPECT_LE(reads_of(RedisBatch{.commands = commands, .accepts_large_reply = true}), 320u);
+}
+
+TEST_F(ValueSpillerTest, a_weak_read_of_many_cold_rows_reads_each_of_them_a_few_times) {
+  add_elements(2'000);
+  spill_down_to(0);
+  std::string commands;
+  const std::vector<std::string_view> words = {"lrange", "list", "0", "799"};
+  redis::append_command(words, commands);
+  EXPECT_GT(attempts_of(RedisBatch{.commands = commands, .accepts_large_reply = true},
+                        {.accepts_stale = true}),
+            5);
+  EXPECT_LE(budget.blocks.reads, 6 * 800u);
+}
+
+TEST_F(ValueSpillerTest, a_transaction_that_patches_cold_values_keeps_only_a_few_in_memory) {
+  const std::string large(20'000, 'v');
+  std::string commands;
+  for (int number = 0; number < 100; ++number) {
+    const std::string key = "key" + std::to_string(number);
+    run({"set", key, large});
+    run({"setbit", key, "0", "1"});
+    redis::append_command(std::vector<std::string_view>{"setbit", key, "4", "1"}, commands);
+    redis::append_command(std::vector<std::string_view>{"expire", key, "100"}, commands);
+  }
+  spill_down_to(0);
+  budget.bytes_max = 200'000;
+  apply(RedisBatch{
+      .kind = RedisBatch::Kind::kAtomic, .commands = commands, .level = state::kFormatLevel});
+  EXPECT_LE(machine.machine().table().spill_stats().spillable_bytes, 250'000u);
+  EXPECT_EQ(machine.machine().get({}, "key50", now).value, "\xfe" + large.substr(1));
+  machine.check_invariants();
 }
 
 TEST_F(ValueSpillerTest, a_failing_disk_stops_the_spilling_until_a_retry_succeeds) {

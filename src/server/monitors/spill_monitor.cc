@@ -12,6 +12,8 @@ namespace {
 
 // The default spill limit, as a multiple of the memory limit.
 constexpr uint64_t kSpillLimitFactor = 10;
+// One update spills at most this much, so that a lowered limit does not stall the event loop.
+constexpr uint64_t kForcedSpillBytesMax = 16 * 1024 * 1024;
 constexpr Duration kSpillRetryInterval = Duration::seconds(1);
 
 uint64_t excess_of(uint64_t bytes, uint64_t limit) { return bytes - std::min(bytes, limit); }
@@ -47,6 +49,11 @@ uint64_t SpillMonitor::update(uint64_t unevictable_bytes, uint64_t memory_bytes_
   if (deps_.config.spill_max != 0) {
     update_budget(excess_of(unevictable_bytes, budget.memory_bytes), memory_bytes_max, spill_room);
   }
+  // A group that receives a snapshot cannot spill in the background for the state of other
+  // services.
+  budget.make_room_for_loading(
+      std::min(excess_of(unevictable_bytes + budget.evictable_bytes, budget.blocks.writing_bytes),
+               loading_limit(memory_bytes_max) + kForcedSpillBytesMax));
   budget.epoch = static_cast<uint16_t>(now.nanos() / state::UseTracker::kEpoch.nanos());
   wake_groups(groups, now);
   const uint64_t movable_bytes =
@@ -80,8 +87,8 @@ void SpillMonitor::update_budget(uint64_t other_bytes, uint64_t memory_bytes_max
 
 // An idle group gets no ticks, even if it has to spill, or to bring back values that were read.
 void SpillMonitor::wake_groups(const std::vector<GroupId>& groups, Instant now) {
-  const bool has_new_reads = std::exchange(cold_reads_at_update_, cold_reads()) != cold_reads();
-  if (!has_new_reads && deps_.budget.memory_bytes <= deps_.budget.target_bytes) {
+  if (deps_.budget.blocks.file_bytes == 0 &&
+      deps_.budget.memory_bytes <= deps_.budget.target_bytes) {
     return;
   }
   for (const GroupId id : groups) {

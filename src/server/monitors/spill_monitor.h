@@ -67,7 +67,6 @@ class SpillMonitor {
   uint64_t disk_room_ = UINT64_MAX;
   uint64_t spilled_bytes_ = 0;
   uint64_t spilled_bytes_max_ = 0;
-  uint64_t cold_reads_at_update_ = 0;
   bool is_at_limit_ = false;
   bool was_failing_ = false;
   Instant next_retry_at_;
