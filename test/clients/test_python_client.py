@@ -265,6 +265,11 @@ def test_a_call_that_is_interrupted_leaves_no_response_for_the_next(shared, alar
     assert interrupted > 20
 
 
+# The client must work in the child of a process that has threads, such as its own for heartbeats.
+FORKS_WITH_THREADS = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+
+
+@FORKS_WITH_THREADS
 def test_a_child_process_does_not_use_its_parents_connections(shared):
     with connect(shared) as db:
         db.put_many({"fork/parent": "parent", "fork/child": "child"})
@@ -282,6 +287,7 @@ def test_a_child_process_does_not_use_its_parents_connections(shared):
         assert os.waitpid(child, 0)[1] == 0 and wrong == 0
 
 
+@FORKS_WITH_THREADS
 def test_a_child_process_does_not_release_its_parents_locks(shared):
     with quorate.LockSession(nodes_of(shared), timeout=30) as session:
         with session.acquire("fork/lock") as held:

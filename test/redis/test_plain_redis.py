@@ -117,7 +117,8 @@ def test_flask_caching_clears_its_prefix(port):
 
 def test_aiocache_and_dogpile_can_get_many_keys_at_once(port):
     async def go():
-        async with aiocache.RedisCache(endpoint="127.0.0.1", port=port) as cache:
+        cache = aiocache.RedisCache(endpoint="127.0.0.1", port=port)
+        async with cache.client:  # cache.close() calls a deprecated method of redis-py
             await cache.multi_set([("a", "1"), ("b", "2")])
             return await cache.multi_get(["a", "b", "c"])
 
