@@ -58,6 +58,13 @@ quorate_layer(redis/lua THROWS
   TEST_DEPENDS kv
   LIBRARIES lua)
 target_link_options(redis_lua_test PRIVATE LINKER:--wrap=lua_sethook)  # see gc_stress_test.cc
+if(NOT QUORATE_SANITIZE)
+  add_test(NAME redis_lua.gc_stress_under_valgrind
+           COMMAND valgrind --quiet --error-exitcode=1 --exit-on-first-error=yes
+                   $<TARGET_FILE:redis_lua_test>)
+  set_tests_properties(redis_lua.gc_stress_under_valgrind PROPERTIES LABELS soak TIMEOUT 7200
+                       ENVIRONMENT QUORATE_GC_STRESS=1)
+endif()
 quorate_layer(redis PURE THROWS
   SUBFOLDERS ordered plain
   DEPENDS state redis/wire redis/number

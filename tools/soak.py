@@ -53,7 +53,10 @@ PARTS = {
         "QUORATE_SEED={seed} ./dev test {}",
     ),
     "unit": Part(
-        "the unit tests with the label soak", "./dev test --soak", UNIT_TEST, "./dev test --soak {}"
+        "the unit tests with the label soak, such as those of Lua under valgrind",
+        "./dev test --soak",
+        UNIT_TEST,
+        "./dev test --soak {}",
     ),
     "kills": Part(
         "a streaming job while its workers, leaders and broker are killed",
