@@ -44,6 +44,7 @@ LOCAL_SETTINGS = """
 taskmanager.numberOfTaskSlots: 2
 heartbeat.interval: 1 s
 """
+# By default, Flink lets any web page upload a jar and read the responses.
 CONFIG = """
 jobmanager.rpc.address: 127.0.0.1
 jobmanager.rpc.port: {rpc}
@@ -56,6 +57,8 @@ taskmanager.memory.process.size: 2048m
 rest.address: 127.0.0.1
 rest.bind-address: 127.0.0.1
 rest.port: {rest}
+web.submit.enable: false
+web.access-control-allow-origin: http://127.0.0.1
 execution.checkpointing.storage: filesystem
 execution.checkpointing.dir: file://{directory}/checkpoints
 execution.checkpointing.interval: 10 s

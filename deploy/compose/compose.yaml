@@ -29,6 +29,7 @@ x-node: &node
 x-cluster: &cluster
   QUORATE_CLUSTER_NODES: 1=db1:9001,http=db1:8001,2=db2:9001,http=db2:8001,3=db3:9001,http=db3:8001
   QUORATE_CONSENSUS_PRESET: production
+  QUORATE_ACCESS_TRUST_NETWORK: "true"
 
 services:
   db1:

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-# Merge this into prometheus.yml. With access control, it needs a token with read access
-# (quorate token create metrics).
+# Merge this into prometheus.yml. With access control, it needs a token. Any token will do, so give
+# it a grant that matches no data: quorate token create metrics --grant reader:lock:nothing/
 rule_files: [alerts.yaml]
 scrape_configs:
   - job_name: quorate

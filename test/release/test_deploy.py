@@ -115,6 +115,22 @@ def test_the_systemd_unit_is_valid_and_starts_the_installed_server(tmp_path):
         assert (done.returncode, done.stderr) == (0, ""), done.stderr
 
 
+def unit_settings(name):
+    return dict(re.findall(r"^(\w+)=(.*)$", (DEPLOY / f"systemd/{name}.service").read_text(), re.M))
+
+
+def test_each_unit_has_its_own_user_and_a_restricted_file_system():
+    units = [unit_settings(path.stem) for path in (DEPLOY / "systemd").glob("*.service")]
+    assert len({unit["User"] for unit in units}) == len(units) == 4
+    assert all(unit.get("ProtectSystem") == "strict" and "ProtectHome" in unit for unit in units)
+
+
+def test_the_archiver_has_the_restrictions_of_a_node():
+    node = list(unit_settings("quorate").items())
+    restrictions = node[node.index(("NoNewPrivileges", "yes")) :]
+    assert set(restrictions) <= unit_settings("quorate-archiver").items()
+
+
 # ---- containers ---------------------------------------------------------------------------------
 
 
@@ -141,8 +157,15 @@ def port_of(variables, listener):
 def test_the_container_image_listens_on_the_ports_that_it_exposes(tmp_path):
     variables, ports = image()
     assert ports == {port_of(variables, name) for name in ["HTTP", "RESP", "RAFT"]}
-    done = check({**variables, "QUORATE_DATA": str(tmp_path)})
+    page = (DEPLOY.parent / "docs/reference/install.md").read_text()
+    documented = dict(re.findall(r"-e (QUORATE_\w+)=(\S+)", page))
+    done = check({**variables, **documented, "QUORATE_DATA": str(tmp_path)})
     assert done.returncode == 0, done.stderr
+
+
+def test_the_container_image_does_not_trust_its_network(tmp_path):
+    done = check({**image()[0], "QUORATE_DATA": str(tmp_path)})
+    assert done.returncode == 2 and "QUORATE_ACCESS_TRUST_NETWORK=true" in done.stderr
 
 
 def compose():

@@ -16,6 +16,7 @@ import sys
 import tempfile
 import time
 
+import httpx
 import pytest
 import redis
 
@@ -563,6 +564,21 @@ def test_the_local_flink_detects_a_killed_task_manager_and_replaces_it(site, tmp
         print(f"Flink has noticed after {time.monotonic() - begin:.1f} s")
         local.replace_dead_managers()
         wait_until(lambda: local.free_slots() == local.slots, within=WITHIN)
+
+
+@pytest.mark.soak
+def test_the_local_flink_accepts_no_upload_from_a_web_page(site, tmp_path):
+    assert site  # skips this test without Flink
+    with flink.Flink(tmp_path, 1, flink.LOCAL_SETTINGS, JAVA_OPTIONS) as local:
+        response = httpx.post(
+            f"http://127.0.0.1:{local.rest}/jars/upload",
+            files={"jarfile": ("any.jar", b"")},
+            headers={"Origin": "https://attacker.example"},
+            timeout=WITHIN,
+        )
+        assert response.status_code == 404
+        allowed = httpx.get(f"http://127.0.0.1:{local.rest}/overview", timeout=WITHIN).headers
+        assert allowed["Access-Control-Allow-Origin"] != "*"
 
 
 def main(first, jobs):
