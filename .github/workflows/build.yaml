@@ -77,6 +77,8 @@ jobs:
     runs-on: ubuntu-latest
     permissions:
       contents: write
+      id-token: write      # for the certificate that signs the attestation
+      attestations: write
     steps:
       - uses: actions/download-artifact@v8
       - name: join the files of both architectures
@@ -89,6 +91,10 @@ jobs:
           sha256sum quorate* >SHA256SUMS
       - name: the tag is the version of the sources
         run: test -f "packages/quorate-${GITHUB_REF_NAME#v}.tar.gz"
+      - name: attest that this workflow has built the files
+        uses: actions/attest@v4
+        with:
+          subject-path: packages/*
       - name: attach the files to the release
         env:
           GH_TOKEN: ${{ github.token }}

@@ -40,3 +40,25 @@ jobs:
         with:
           name: soak-logs
           path: build/soak/
+
+  # Fails if a dependency of the latest release has a serious advisory for which a fix exists.
+  advisories:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          environment-name: scanner
+          create-args: grype
+          init-shell: none
+      - name: download the lists of dependencies
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: gh release download --repo "$GITHUB_REPOSITORY" --pattern '*.cdx.json'
+      - name: scan them
+        run: |
+          status=0
+          for list in *.cdx.json; do
+            micromamba run -n scanner grype "sbom:$list" --only-fixed --fail-on high || status=1
+          done
+          exit "$status"

@@ -24,6 +24,7 @@ import yaml
 
 import kafka_server
 from containers import Podman, eventually, require, run
+from crashes import check_crash_report
 from guide import check_kafka_examples
 from kubernetes_lab import obstacle
 from network import Network, inside
@@ -39,7 +40,7 @@ ASK_FOR_READINESS = "curl", "-sf", "--cacert", "/tls/ca.crt", "https://localhost
 @pytest.mark.soak
 def test_the_checksum_file_covers_all_packages(packages):
     lines = run("sha256sum", "--check", "SHA256SUMS", cwd=packages).splitlines()
-    assert len(lines) == len(list(packages.iterdir())) - 1 == (9 if ENGINE.exists() else 8)
+    assert len(lines) == len(list(packages.iterdir())) - 1 == (10 if ENGINE.exists() else 9)
 
 
 @pytest.mark.soak
@@ -142,7 +143,7 @@ def missing_hardening(program):
         "relative library path": r"(?s)\A(?!.*path: \[([^]]*:)?/)",
         "stack protector": r"GNU C.* -fstack-protector-strong(?!.*-fno-stack-protector)",
     }
-    # The static server has no symbols, but it is linked from the objects of the dynamic one.
+    # The static server imports no symbols, but it is linked from the objects of the dynamic one.
     if "(NEEDED)" in text:
         patterns["fortify"] = "UND __snprintf_chk"
     return [name for name, pattern in patterns.items() if not re.search(pattern, text)]
@@ -226,6 +227,29 @@ def test_the_list_of_dependencies_has_versions_and_licences(packages):
     ):
         assert re.search(rf"^\| {name} \| \d\S+ \| [A-Z]", text, re.M), name
     assert re.search(r"^\| python \| 3\.15\.", text, re.M)
+
+
+@pytest.mark.soak
+def test_the_cyclonedx_list_names_each_dependency_as_its_advisories_do(packages):
+    document = json.loads(next(packages.glob("quorate-dependencies-*.cdx.json")).read_text())
+    found = {each["name"]: each for each in document["components"]}
+    assert document["bomFormat"] == "CycloneDX" and found["debian"]["type"] == "operating-system"
+    for name, source in ("libssl-dev", "openssl"), ("libc6", "glibc"), ("haproxy", "haproxy"):
+        assert f"&upstream={source}%40" in found[name]["purl"], name
+    assert found["preact"]["purl"].startswith("pkg:npm/preact@")
+    assert all(found[name]["cpe"] for name in ("duckdb", "python"))
+
+
+@pytest.mark.soak
+def test_the_packaged_programs_report_a_crash_with_the_names_of_their_functions(packages, tmp_path):
+    for package in packages.glob("*.deb"):
+        run("dpkg-deb", "--extract", package, tmp_path)
+    tarball = next(packages.glob("quorate-*-linux-*.tar.gz"))
+    run("tar", "-xf", tarball, "--strip-components=1", "-C", tmp_path)
+    for program in ("quorate", "usr/bin/quorate"):
+        check_crash_report([tmp_path / program, "config", "check"], tmp_path)
+    if ENGINE.exists():
+        check_crash_report([tmp_path / "usr/bin/quorate-stream", "run"], tmp_path)
 
 
 @pytest.mark.soak
@@ -443,6 +467,9 @@ def test_the_production_guide_works_with_systemd_and_haproxy(podman, tmp_path):
         token = operator("quorate token create worker --grant writer")
         check_worker_unit(lambda script: on("db3", script), operator, token)
         check_stream_worker_unit(lambda script: on("db3", script), operator, token)
+        for host in ("balancer", "db2"):
+            check_archiver_unit(lambda script, host=host: on(host, script), operator)
+        check_warning_of_the_package(lambda script: on("balancer", script))
 
         on("db3", "echo 'nonsense = 1' >>/etc/quorate/quorate.conf; systemctl restart quorate")
         eventually(lambda: on("db3", "systemctl show --value -p ActiveState quorate"), "failed")
@@ -473,8 +500,42 @@ def check_worker_unit(machine, operator, token):
         "systemctl enable --now quorate-worker"
     )
     assert operator("cd /; timeout 120 quorate exec -- id -un") == "quorate-worker"
-    machine("systemctl restart quorate-worker")
-    assert operator("cd /; timeout 120 quorate exec -- echo again") == "again"
+    machine("install -d -o quorate-worker /srv/results")
+    write = "cd /; timeout 120 quorate exec -- sh -c 'touch /srv/results/a && echo yes || echo no'"
+    assert operator(write) == "no"
+    machine(
+        "mkdir /etc/systemd/system/quorate-worker.service.d; cd /etc/systemd/system/*worker*.d\n"
+        "printf '[Service]\\nReadWritePaths=/srv/results\\n' >override.conf\n"
+        "systemctl daemon-reload; systemctl restart quorate-worker"
+    )
+    assert operator(write) == "yes"
+
+
+def check_archiver_unit(machine, operator):
+    """The files and the archive are as the guide and the unit of 0.4.0 have left them."""
+    token = operator(f"quorate token create archiver-{machine('hostname')} --grant admin")
+    machine(
+        "[ -e /etc/quorate/ca.pem ] || install -m 644 quorate-cluster/ca.pem /etc/quorate\n"
+        "printf '%s\\n' QUORATE_NODES=db1:8001 QUORATE_TLS_AUTHORITY=/etc/quorate/ca.pem "
+        f"QUORATE_TOKEN={token} | install -m 600 /dev/stdin /etc/quorate/archiver.env\n"
+        "install -d -m 700 -o quorate -g quorate /var/lib/quorate-archive\n"
+        "systemctl enable --now quorate-archiver"
+    )
+    eventually(lambda: machine("quorate backup verify /var/lib/quorate-archive"))
+    pid = machine("systemctl show --value -p MainPID quorate-archiver")
+    assert machine(f"stat -c %U /proc/{pid}") == "quorate-archiver"
+    assert machine(f"nsenter --target {pid} --mount ls /etc/quorate") == "ca.pem"
+
+
+def check_warning_of_the_package(machine):
+    reinstall = "dpkg --install /root/quorate_*.deb 2>&1"
+    machine("""printf '[resp]\\nlisten = "0.0.0.0:7001"\\n' >/etc/quorate/quorate.conf""")
+    assert "QUORATE_ACCESS_TRUST_NETWORK=true" in machine(reinstall)
+    machine(
+        "mkdir /etc/systemd/system/quorate.service.d; cd /etc/systemd/system/quorate.service.d\n"
+        "printf '[Service]\\nEnvironment=QUORATE_ACCESS_TRUST_NETWORK=true\\n' >override.conf"
+    )
+    assert "TRUST_NETWORK" not in machine(reinstall)
 
 
 def check_stream_worker_unit(machine, operator, token):

@@ -2,13 +2,20 @@
 """Helpers for the tests of commands that run for long, or that crash a node."""
 
 import contextlib
+import os
+import pathlib
+import re
+import resource
+import signal
 import socket
 import struct
+import subprocess
 
 import redis
 
 from checksum import crc32c
 from cluster import STEADY
+from waiting import wait_until
 
 ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
 
@@ -46,3 +53,30 @@ def restart(nodes):
     for node in nodes:
         assert node.stop() == 0
         node.start()
+
+
+def without_core_file(process):
+    resource.prlimit(process.pid, resource.RLIMIT_CORE, (0, 0))
+    return process
+
+
+def _open_if_read(pipe):
+    with contextlib.suppress(OSError):
+        return os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
+
+
+def check_crash_report(command, folder):
+    """Crashes a program while it waits for its input file, which is appended to the command."""
+    pipe = folder / "input"
+    os.mkfifo(pipe)
+    with subprocess.Popen([*command, pipe], stderr=subprocess.PIPE, text=True) as process:
+        try:
+            with os.fdopen(wait_until(lambda: _open_if_read(pipe)), "w"):
+                without_core_file(process).send_signal(signal.SIGSEGV)
+                report = process.communicate(timeout=60)[1]
+        finally:
+            process.kill()
+            pipe.unlink()
+    assert process.returncode == -signal.SIGSEGV
+    heading = rf"{pathlib.Path(command[0]).name} [\d.]+ crashed: signal=SIGSEGV "
+    assert re.match(heading + r".* quorate::.* main\n", report, re.S), report
