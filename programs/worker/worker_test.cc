@@ -427,6 +427,23 @@ TEST(inputs, files_that_another_run_waits_for_are_not_removed) {
   std::filesystem::remove_all(folder);
 }
 
+TEST(inputs, no_file_outside_the_run_can_be_read) {
+  const Folder folder;
+  UploadedInputs inputs(folder / "files", 1'000);
+  (void)inputs.find("1", "key");
+  const Client client(inputs, "1", {"inside"});
+  EXPECT_EQ(client.list(), 1U);
+  EXPECT_TRUE(client.send(0).ok());
+  const std::string run = folder / "files/runs/1";
+  std::ofstream(folder / "secret") << "secret";
+  std::filesystem::create_symlink(folder / "secret", run + "/0/link");
+  EXPECT_EQ(inputs.read("1", run + "/0/inside", 0), "inside");
+  EXPECT_EQ(inputs.read("1", run + "/../../../secret", 0), "");
+  EXPECT_EQ(inputs.read("1", run + "/0/link", 0), "");
+  const Result<FileManifest> artifacts = inputs.find_artifacts("1", run + "/../../..", {"secret"});
+  EXPECT_TRUE(!artifacts.ok() || artifacts->files.empty());
+}
+
 TEST(inputs, no_file_is_created_through_a_symlink) {
   const Folder folder;
   std::filesystem::create_directories(folder / "outside");

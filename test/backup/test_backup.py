@@ -251,6 +251,7 @@ def test_a_damaged_backup_is_not_restored_at_all(source, directory, tmp_path):
 def test_keys_round_trip_through_export_and_import(source, directory, tmp_path):
     path = tmp_path / "keys.jsonl"
     assert run(source, "kv", "export", str(path), "--prefix", "k1").returncode == 0
+    assert path.stat().st_mode & 0o777 == 0o600
     lines = [json.loads(line) for line in path.read_text().splitlines()]
     assert sorted(line["key"] for line in lines) == sorted(
         f"k{n}" for n in range(20_000) if str(n).startswith("1")

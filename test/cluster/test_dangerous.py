@@ -232,6 +232,54 @@ def test_a_flood_of_requests_neither_fills_the_audit_log_nor_hides_a_flush(tmp_p
         assert 1_000 < len(lines) < 1_200 and lines[-1].startswith("resp flushall")
 
 
+def send_invalid_requests(node, token):
+    """The node rejects each of these before it checks the rights, some only after a lookup."""
+    node.token = token
+    name = "x" * 1_000
+    with contextlib.closing(node.client(30)) as client:
+        assert client.call("DELETE", f"/v1/queues/{name}?unknown=1").status == 400
+        assert client.post("/v1/kv:delete_range?unknown=1", {"all": True}).status == 400
+        assert client.post("/v1/kv:delete_range?keyspace=absent", {"all": True}).status == 404
+    with redis.Redis(port=node.resp, password=token, socket_timeout=60) as client:
+        for words in (["QUEUE.DROP", name], ["LOCK.CALL", "any", "drop", "absent", "{"]):
+            with pytest.raises(redis.ResponseError):
+                client.execute_command(*words)
+
+
+def test_an_invalid_request_of_an_administrator_is_not_logged_as_a_change(node):
+    token = token_of(node, "clumsy", "--grant", "admin")
+    assert post(node, token, "/access/tokens", {}).status_code == 400
+    assert post(node, token, "/v1/kv:delete_range?unknown=1", {}).status_code == 400
+    with pytest.raises(redis.ResponseError):
+        connect(node, token).execute_command("QUEUE.DROP", "x" * 5_000)
+    assert "clumsy" not in (node.data / "audit.log").read_text()
+    assert audited(node, "clumsy", "400") == ["POST /access/tokens", "POST /v1/kv:delete_range"]
+    assert len(audited(node, "clumsy", "refused")) == 1
+
+
+def test_reading_the_data_through_the_backup_routes_is_audited(node, tmp_path):
+    token = token_of(node, "copier", "--grant", "admin")
+    there = ["--token", token, "--node", f"127.0.0.1:{node.http}"]
+    began = time.time()
+    subprocess.run([BINARY, "backup", tmp_path / "all.qb", *there], check=True, timeout=120)
+    with httpx.Client(
+        base_url=f"http://127.0.0.1:{node.http}/cluster/backup",
+        headers={"Authorization": f"Bearer {token}"},
+        timeout=30,
+    ) as client:
+        last = client.get("/position").json()["indexes"][0]
+        for _ in range(20):
+            client.get(f"/log?group=0&after={last - 1}&through={last}").raise_for_status()
+    served = audited(node, "copier", "served")
+    routes = [
+        "POST /cluster/backup/open",
+        "GET /cluster/backup/snapshot",
+        "GET /cluster/backup/log",
+    ]
+    assert set(served) == set(routes)
+    assert served.count(routes[-1]) <= 2 + (time.time() - began) // 60
+
+
 def test_rejected_requests_cannot_push_a_change_out_of_a_small_audit_log(tmp_path):
     settings = {**secured(tmp_path), "access.audit_log_max": "1MiB"}
     with Cluster(tmp_path / "cluster", count=1, settings=settings) as cluster:
@@ -258,14 +306,13 @@ def test_rejected_requests_cannot_push_a_change_out_of_a_small_audit_log(tmp_pat
             assert post(node, "wrong", f"/v1/queues/{'x' * 1_000}/redrive", {}).status_code == 401
         assert (node.data / "audit.log").read_text() == changes
 
-        root = node.client(30)
-        for number in range(1_000):
-            root.post(
-                f"/v1/queues/{number}{'x' * 1_000}/redrive",
-                headers={"Authorization": f"Bearer {ROOT}"},
-            )
-        root.close()
-        assert sum(path.stat().st_size for path in node.data.glob("audit*.log")) <= 1 << 20
+        send_invalid_requests(node, token)
+        assert (node.data / "audit.log").read_text() == changes
+
+        node.token = ROOT
+        with contextlib.closing(node.client(30)) as root:
+            for number in range(1_000):  # the log has the encoded path, so the lines are long
+                assert root.put(f"/v1/queues/{number}{'%78' * 250}", {}).ok
 
         def verify():
             return subprocess.run(
@@ -277,6 +324,7 @@ def test_rejected_requests_cannot_push_a_change_out_of_a_small_audit_log(tmp_pat
             )
 
         node.stop()
+        assert sum(path.stat().st_size for path in node.data.glob("audit*.log")) <= 1 << 20
         assert verify().returncode == 0 and "lines 1 to" not in verify().stdout
         rejected = node.data / "audit_rejected.log"
         rejected.write_text(rejected.read_text().replace('"node":1', '"node":2', 1))

@@ -16,6 +16,7 @@ import redis
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
+from access import ROOT, token_of
 from checksum import crc32c
 from cluster import BINARY, Cluster
 from waiting import wait_until
@@ -216,6 +217,59 @@ def test_tls_admits_only_clients_with_a_trusted_certificate(directory, certifica
                 resp_asks(first, ours, certificate, tries=1)
         check_who_may_call(first, ours, other)
         assert all(node.running for node in cluster.nodes.values())
+
+
+def test_both_client_ports_end_tls_with_close_notify(directory, certificates):
+    with Cluster(directory, count=1, settings={"tls.directory": str(certificates[0])}) as cluster:
+        node, context = cluster.nodes[1], trusting(certificates[0])
+        context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF
+        node.start()
+        wait_until(lambda: ask(node, "GET", "/readyz", context=context)[0] == 200)
+        for port, request, reply in (
+            (node.resp, b"QUIT\r\n", b"+OK"),
+            (node.http, b"GET /healthz HTTP/1.0\r\n\r\n", b"HTTP/1.1 200"),
+        ):
+            with context.wrap_socket(
+                socket.create_connection(("127.0.0.1", port), 60),
+                server_hostname="localhost",
+                suppress_ragged_eofs=False,
+            ) as link:
+                link.sendall(request)
+                assert link.makefile("rb").read().startswith(reply)
+
+
+def test_a_page_of_another_site_cannot_load_a_value_as_a_script(directory):
+    with Cluster(directory, count=1) as cluster:
+        node = cluster.start().nodes[1]
+        assert ask(node, "PUT", "/v1/kv/a", b"leak(1)")[0] == 200
+        for path in ("/v1/kv/a", "/v1/kv/absent", "/v1/kv:watch?prefix=a", "/docs"):
+            link = http.client.HTTPConnection("127.0.0.1", node.http, timeout=60)
+            link.request("GET", path)
+            headers = link.getresponse().headers
+            link.close()
+            assert headers.get_all("X-Content-Type-Options") == ["nosniff"], path
+            assert headers.get_all("Cross-Origin-Resource-Policy") == ["same-origin"], path
+
+
+@pytest.mark.parametrize("port, remedy", [("resp", "access.control"), ("raft", "tls.directory")])
+@pytest.mark.parametrize("command", [["server"], ["config", "check"]], ids=" ".join)
+def test_a_port_beyond_loopback_without_authentication_is_refused(command, port, remedy, tmp_path):
+    # No host has this address, which is reserved for documentation.
+    done = quorate(*command, "--data", tmp_path / "data", f"--{port}-listen", "192.0.2.1:7001")
+    assert done.returncode == 2 and not (tmp_path / "data").exists()
+    assert remedy in done.stderr and "access.trust_network = true" in done.stderr, done.stderr
+
+
+def test_any_token_can_read_the_metrics(directory, root_token):
+    """The guide gives Prometheus a grant that matches no data."""
+    settings = {"access.control": True, "access.root_token_file": str(root_token)}
+    with Cluster(directory, count=1, settings=settings) as cluster:
+        node = cluster.nodes[1]
+        node.token = ROOT
+        cluster.start()
+        token = bearer(token_of(node, "metrics", "--grant", "reader:lock:nothing/"))
+        assert ask(node, "GET", "/metrics", headers=token)[0] == 200
+        assert ask(node, "GET", "/v1/kv/a", headers=token)[0] == 403
 
 
 def revoke_and_look_back(first, last, token):

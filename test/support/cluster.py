@@ -121,6 +121,8 @@ class Node:
             # `ip netns exec` would also copy the mounts, and so keep every file system in use.
             command = ["nsenter", f"--net=/run/netns/{self.namespace}", *command]
         environment = {k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")}
+        if self.namespace:  # its Raft port is beyond loopback
+            environment["QUORATE_ACCESS_TRUST_NETWORK"] = "true"
         environment.update({**ENVIRONMENT, **self.environment})
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(

@@ -48,6 +48,15 @@ def test_a_remote_command_behaves_like_a_local_one(fleet, tmp_path):
     assert fleet.exec("--", "sh", "-c", "kill -9 $$").returncode == 137
 
 
+def test_the_name_of_a_run_is_no_part_of_its_secret_key(fleet):
+    assert fleet.exec("--", "true").returncode == 0
+    names = [run["name"] for run in fleet.get("/v1/runs?prefix=exec-")["runs"]]
+    log = b"".join(path.read_bytes() for path in (fleet.cluster.nodes[1].data / "wal").iterdir())
+    keys = re.findall(rb'"key":"(\w+)"', log)
+    assert names and keys
+    assert not any(name.removeprefix("exec-").encode() in key for name in names for key in keys)
+
+
 def test_each_failure_has_a_message_and_an_exit_code(fleet):
     missing = fleet.exec("--", "no-such-program")
     assert missing.returncode == 127 and "cannot run no-such-program" in missing.stderr

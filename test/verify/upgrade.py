@@ -10,6 +10,7 @@ clients had to pause for too long. docs/reference/upgrades.md explains the proce
 import argparse
 import contextlib
 import itertools
+import os
 import pathlib
 import random
 import signal
@@ -26,9 +27,11 @@ sys.path += [
 ]
 
 import redis
+from access import ROOT as ROOT_TOKEN, secured
 from cluster import BINARY, STOP_WITHIN, Cluster
 from endurance_run import run_cli
 from locking import nodes_of, quorate
+from network import Network
 from redis_random import ONE_GROUP, load_families, parsed, random_commands, run_all
 from upgrade_aged import AGED_SETTINGS, AgedCluster
 from verify_servers import count_unequal
@@ -249,6 +252,65 @@ def check_graceful_upgrade_of_write_back(old):
     print("a graceful upgrade has kept the unsaved values of a write-back region", flush=True)
 
 
+def switch_release(cluster, binary):
+    for node in cluster.nodes.values():
+        assert node.stop() == 0
+        node.binary = str(binary)
+        node.start()
+        cluster.wait_healthy()
+
+
+def check_upgrade_on_a_trusted_network(old):
+    """The Raft ports are beyond loopback. Both releases start with the variable that allows this,
+    which Node.start() sets in a network namespace."""
+    if os.geteuid() != 0:
+        print("skipped the upgrade on a trusted network: only root can make network namespaces")
+        return
+    directory = tempfile.mkdtemp(prefix="quorate-upgrade-")
+    with Network(3) as network, Cluster(directory, network=network) as cluster:
+        first = cluster.nodes[1]
+        first.environment["QUORATE_ACCESS_TRUST_NETWORK"] = "false"
+        first.start()
+        assert first.process.wait(STOP_WITHIN) == 2 and "trust_network" in first.log_text()
+        first.environment.clear()
+        for node in cluster.nodes.values():
+            node.binary = str(old)
+        cluster.start()
+        with contextlib.closing(first.client(30)) as client:
+            assert client.insist("PUT", "/v1/kv/a", b"kept").ok
+        for binary in BINARY, old:
+            switch_release(cluster, binary)
+            with contextlib.closing(first.client(30)) as client:
+                assert client.insist("GET", "/v1/kv/a").body == b"kept"
+    print("a cluster on a trusted network has been upgraded and rolled back", flush=True)
+
+
+def check_denial_of_scripts(old):
+    """A reader of the old release keeps its scripts, and a denial must wait for `finalize`."""
+    directory = pathlib.Path(tempfile.mkdtemp(prefix="quorate-upgrade-"))
+    with Cluster(directory, count=1, settings=secured(directory)) as cluster:
+        node = cluster.nodes[1]
+        node.binary, node.token = str(old), ROOT_TOKEN
+
+        def run_as(user, password, line):
+            words = [[b"AUTH", user.encode(), password.encode()], line.encode().split()]
+            return run_all(node.resp, words)[-1]
+
+        def add_reader(name):
+            return run_as("default", ROOT_TOKEN, f"ACL SETUSER {name} on >password ~* +@read")
+
+        cluster.start()
+        assert add_reader("earlier") == b"+OK\r\n"
+        switch_release(cluster, BINARY)
+        assert FINALIZE.encode() in add_reader("later")
+        run_cli(*FINALIZE.split()[1:], "--node", f"127.0.0.1:{node.http}", "--token", ROOT_TOKEN)
+        cluster.wait(lambda: "" if add_reader("later") == b"+OK\r\n" else "the denial is refused")
+        assert run_as("earlier", "password", "EVAL return(1) 0") == b":1\r\n"
+        assert run_as("later", "password", "EVAL return(1) 0").startswith(b"-NOPERM")
+        assert b"+@read +@scripting" in run_as("default", ROOT_TOKEN, "ACL GETUSER earlier")
+    print("scripts can be denied only after the upgrade, and older users keep them", flush=True)
+
+
 class Upgrades:
     def __init__(self, cluster, old, new):
         self.cluster, self.old, self.new = cluster, str(old), str(new)
@@ -415,6 +477,8 @@ def main():
     compare_releases((old, BINARY, old), options.cycles)
     compare_releases((BINARY, old, BINARY), options.cycles)
     check_graceful_upgrade_of_write_back(old)
+    check_upgrade_on_a_trusted_network(old)
+    check_denial_of_scripts(old)
     settings = AGED_SETTINGS if options.aged else SETTINGS
     with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=settings) as cluster:
         upgrades = Upgrades(cluster, old, BINARY)
