@@ -136,6 +136,13 @@ TEST_F(Embedded, an_embedded_node_also_serves_http_clients) {
   EXPECT_EQ(none.status().code(), Code::kNotFound);
 }
 
+TEST_F(Embedded, a_port_beyond_loopback_without_authentication_is_refused) {
+  const Status status =
+      Database::open({.directory = directory_, .settings = {{"raft.listen", "192.0.2.1:9001"}}})
+          .status();
+  EXPECT_TRUE(status.message().contains("access.trust_network")) << status.message();
+}
+
 TEST_F(Embedded, an_invalid_setting_or_a_locked_directory_is_reported) {
   EXPECT_EQ(Database::open({.directory = directory_, .settings = {{"storage.snyc", "x"}}})
                 .status()
