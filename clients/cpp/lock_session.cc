@@ -328,6 +328,8 @@ void internal::LockSessionState::close() {
   }
   wake.notify_all();
   renewer.join();
+  // After the lease has expired, another session may have opened an owner with the same name.
+  const bool may_be_reused = has_explicit_owner && is_lost();
   // The guards must report the loss before another owner can get their locks.
   lost = true;
   if (joined_existing_owner) {
@@ -337,7 +339,7 @@ void internal::LockSessionState::close() {
     (void)pending_releases.flush();
   }
   pending_releases.close();
-  if (!joined_existing_owner) {
+  if (!joined_existing_owner && !may_be_reused) {
     backend->close();
   }
   backend.reset();

@@ -139,7 +139,9 @@ struct TaskResult {
                                     .omit_default = true};
   static constexpr Rule kOutput = {
       .max = limits::kTaskOutputBytesMax,
-      .text = "Head and tail of the task's output. The worker and its clients choose the encoding.",
+      .text =
+          "Head and tail of the task's output. If it begins with the bytes 1f 8b, it is compressed "
+          "with gzip, as `quorate worker` does above 512 bytes.",
       .omit_default = true};
   static constexpr Rule kOutputSize = {
       .text = "Size in bytes of the full output, which stays on the worker.",
