@@ -519,16 +519,17 @@ void check_processes(const Config& config, SettingsCollector& collector) {
 }
 
 // Refuses a port that would serve the network without authenticating its peers.
-void check_exposure(const Config& config, SettingsCollector& collector) {
+void check_exposure(const Config& config, bool reads_environment, SettingsCollector& collector) {
   const auto require_loopback = [&](std::string_view key, const std::optional<Address>& address,
                                     std::string_view protection) {
-    if (address.has_value() && !address->is_loopback() && !config.access_trust_network) {
+    if (address.has_value() && !address->is_loopback() && !config.access_trust_network &&
+        collector.are_valid({key, "access.control", "access.trust_network", "tls.clients"})) {
       collector.add_problem(
           "config", str_format("{} ({}) is open to the network without authentication. Either set "
                                "{}, or, if everyone who can reach the port may read and change all "
-                               "data, set access.trust_network = true "
-                               "(QUORATE_ACCESS_TRUST_NETWORK=true)",
-                               key, address->text(), protection));
+                               "data, set access.trust_network = true{}",
+                               key, address->text(), protection,
+                               reads_environment ? " (QUORATE_ACCESS_TRUST_NETWORK=true)" : ""));
     }
   };
   if (!config.access_control && config.tls_clients != "required") {
@@ -680,8 +681,8 @@ Result<Config> load_config(const ConfigSources& sources) {
   check_consistency(config, collector);
   if (collector.problems().empty()) {
     fill_advertised_addresses(sources.host_name, config, collector);
-    check_exposure(config, collector);
   }
+  check_exposure(config, sources.environment != nullptr, collector);
   if (!collector.problems().empty()) {
     return Status(Code::kInvalidArgument, collector.problems());
   }
@@ -716,22 +717,22 @@ std::vector<std::string> config_warnings(const Config& config) {
   }
   const bool is_exposed = !config.http_listen.is_loopback() ||
                           (config.resp_listen.has_value() && !config.resp_listen->is_loopback());
-  if (!config.access_control && is_exposed) {
+  if (!config.access_control && is_exposed && config.tls_clients != "required") {
     warnings.emplace_back(
         "access.control is off: anyone who can connect to http.listen or resp.listen can read and "
         "change everything");
   }
-  if (!config.access_control || config.tls()) {
+  if (config.tls()) {
     return warnings;
   }
   if (!config.raft_listen.is_loopback()) {
     warnings.push_back(
-        str_format("access.control is on without TLS: anyone who reaches raft.listen ({}) can "
-                   "impersonate a node and do everything, without a password. Set tls.directory, "
-                   "or let only the other nodes reach that port",
+        str_format("TLS is off: anyone who reaches raft.listen ({}) can impersonate a node and do "
+                   "everything, without a password. Set tls.directory, or let only the other nodes "
+                   "reach that port",
                    config.raft_listen.text()));
   }
-  if (is_exposed) {
+  if (config.access_control && is_exposed) {
     warnings.emplace_back(
         "access.control is on without TLS: passwords and tokens cross the network in the clear. "
         "Set tls.directory");

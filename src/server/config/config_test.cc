@@ -146,6 +146,8 @@ TEST(config, a_port_beyond_loopback_needs_authentication_or_a_trusted_network) {
     EXPECT_TRUE(error.contains(key + " (10.0.0.1:1) is open to the network")) << error;
     EXPECT_TRUE(error.contains(is_raft ? "tls.directory" : "access.control = true")) << error;
     EXPECT_TRUE(error.contains("access.trust_network = true")) << error;
+    EXPECT_FALSE(error.contains("QUORATE_")) << "this node reads no environment";
+    EXPECT_TRUE(error_of("node = 0\n", key, "10.0.0.1:1").contains(error)) << "among other errors";
     EXPECT_NE(error_of("", key, "127.example.com:1"), "") << key;
     EXPECT_EQ(error_of("", key, "127.0.0.2:1"), "");
     EXPECT_EQ(error_of(kTrustedNetwork, key, "10.0.0.1:1"), "");
@@ -168,8 +170,9 @@ TEST(config, access_control_that_can_be_bypassed_causes_a_warning) {
   };
   EXPECT_TRUE(doubts("").empty());
   EXPECT_TRUE(doubts(control).empty()) << "on loopback";
-  EXPECT_TRUE(doubts(raft).empty());
-  ASSERT_EQ(doubts(raft + http).size(), 1u);
+  EXPECT_EQ(doubts(raft), doubts(control + raft));
+  EXPECT_TRUE(doubts(http + tls + "clients = \"required\"\n").empty());
+  ASSERT_EQ(doubts(raft + http).size(), 2u);
   EXPECT_NE(doubts(raft + http)[0].find("can read and change everything"), std::string::npos);
   EXPECT_TRUE(doubts(control + raft + http + tls).empty());
   ASSERT_EQ(doubts(control + raft).size(), 1u);

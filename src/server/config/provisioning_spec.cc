@@ -371,6 +371,13 @@ void Provisioner::store_settings(const ProvisioningSpec::Keyspace& declared) {
 // Creates or updates a user. An unchanged password is not hashed again: the new salt would change
 // the hash, and every node would have to repeat the slow password check for its open connections.
 void Provisioner::provision_user(const ProvisioningSpec::User& declared) {
+  // Without this check, each retry would hash the password and add a line to the audit log.
+  meta::PutPrincipal put;
+  put.principal.grants = declared.grants;
+  if (const uint8_t level = meta::level_of(put); level > deps_.kv.proposer().active_level()) {
+    return end_step(
+        Status(Code::kPreconditionFailed, state::not_finalized_error("the user", level)));
+  }
   const std::optional<meta::Principal> found =
       deps_.placement.state()->principal(meta::PrincipalKind::kUser, declared.name);
   const auto store = [this, &declared, found](bool password_matches) {
