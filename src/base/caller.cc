@@ -9,10 +9,11 @@
 namespace quorate {
 namespace {
 
+constexpr uint8_t kKvService = 1;
+
 bool covers_scope(const Caller::Grant& grant, Caller::AccessScope access_scope) {
   // A grant on a keyspace also covers its Redis databases 1 to 15, which have their own ids. Map
   // such an id back to the keyspace, with the same formula as kv::parent_keyspace().
-  constexpr uint8_t kKvService = 1;
   constexpr uint64_t kExtraDatabases = 15;
   constexpr uint64_t kFirstExtraDatabaseId = limits::kKeyspacesMax - kExtraDatabases + 1;
   const uint64_t scope =
@@ -121,8 +122,10 @@ bool Caller::is_cluster_admin() const {
 
 bool Caller::may_destroy_or_configure() const {
   return std::ranges::any_of(grants_, [](const Grant& grant) {
-    const bool may_destroy =
-        (grant.rights & rights::kWrite) != 0 && (grant.denied_categories & rights::kDangerous) == 0;
+    // Each destructive request, also one of a cache, needs the right to write keys.
+    const bool may_destroy = (grant.service == kEveryService || grant.service == kKvService) &&
+                             (grant.rights & rights::kWrite) != 0 &&
+                             (grant.denied_categories & rights::kDangerous) == 0;
     return may_destroy || (grant.rights & rights::kAdmin) != 0;
   });
 }

@@ -77,6 +77,18 @@ TEST(caller, a_permission_counts_as_retained_only_if_a_new_one_fully_covers_it) 
   EXPECT_FALSE(keeps({kKv, false, 7, "ab", rights::kRead, rights::kDangerous}));
 }
 
+TEST(caller, only_a_writer_of_keys_or_an_admin_may_destroy_or_configure) {
+  const auto may = [](Caller::Grant grant) {
+    return Caller("ada", {grant}).may_destroy_or_configure();
+  };
+  EXPECT_TRUE(may({kKv, false, 7, "a", rights::kWrite}));
+  EXPECT_TRUE(may({Caller::kEveryService, true, 0, "", rights::kWrite}));
+  EXPECT_TRUE(may({kQueue, false, 0, "a", rights::kAdmin}));
+  EXPECT_FALSE(may({kQueue, false, 0, "", rights::kWrite}));
+  EXPECT_FALSE(may({kKv, true, 0, "", rights::kRead}));
+  EXPECT_FALSE(may({kKv, true, 0, "", rights::kWrite, rights::kDangerous}));
+}
+
 TEST(caller, a_cluster_admin_needs_admin_rights_for_every_service_and_name) {
   EXPECT_FALSE(ada().is_cluster_admin());
   EXPECT_FALSE(Caller("bob", {{0, true, 0, "x", rights::kAll}}).is_cluster_admin());

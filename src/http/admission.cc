@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The part of a Connection that authenticates and authorizes the sender of a request.
+#include <algorithm>
 #include <utility>
 
 #include "base/format.h"
+#include "base/limits.h"
 #include "http/arguments.h"
 #include "http/connection.h"
 #include "http/credentials.h"
@@ -59,7 +61,24 @@ std::string audit_action(std::string_view method, std::string_view target) {
 std::string destructive_audit_action(const Request& request) {
   const auto keyspace = query_or_header(request, "keyspace", "Quorate-Keyspace");
   return audit_action(name_of(request.method), request.target) +
-         (keyspace ? " " + std::string(*keyspace) : "");
+         (keyspace ? " " + std::string(keyspace->substr(0, limits::kNameBytesMax)) : "");
+}
+
+// Returns the outcome for the audit log of an administrative request. Its status alone does not
+// tell whether it belongs with the changes or with the rejected requests.
+std::string outcome_of_change(const Caller* caller, int status) {
+  const auto has_admin_right = [](const Caller::Grant& grant) {
+    return (grant.rights & rights::kAdmin) != 0;
+  };
+  const bool is_admin = caller != nullptr && std::ranges::any_of(caller->grants(), has_admin_right);
+  const bool is_server_failure = status == 429 || status >= 500;
+  if (is_server_failure && !is_admin && listener::may_have_run(status)) {
+    return "refused";  // it has failed before the rights were checked
+  }
+  if (is_server_failure && is_admin && !listener::may_have_run(status)) {
+    return "requested";  // a change with several steps may have completed some of them
+  }
+  return std::to_string(status);
 }
 
 // True for requests that change the cluster itself, or the settings of an object. The audit log
@@ -279,27 +298,37 @@ void Connection::handle_without_auth(const std::shared_ptr<SocketExchange>& exch
 // A destructive request is written to the audit log before it leaves this node, because it may take
 // effect even if this node never learns the outcome. If it is already rejected, or its sender has
 // no right to destroy anything, it is logged with its response instead.
-void Connection::run_and_audit(Server::SharedState& shared,
+void Connection::run_and_audit(const std::shared_ptr<Server::SharedState>& shared,
                                const std::shared_ptr<SocketExchange>& exchange) {
   const Request& request = exchange->request();
+  if (request.caller != nullptr && changes_cluster(*exchange)) {
+    // The client must not be able to avoid the line by closing its connection.
+    exchange->on_unsent_response(
+        [server = std::weak_ptr(shared)](const SocketExchange& unsent, int status) {
+          if (const auto alive = server.lock(); alive != nullptr && !alive->is_server_destroyed) {
+            audit_response(*alive, unsent, status);
+          }
+        });
+  }
   if (request.caller == nullptr || !exchange->route()->doc.is_destructive ||
       !request.caller->may_destroy_or_configure()) {
-    return shared.run_handler(exchange);
+    return shared->run_handler(exchange);
   }
   const std::string action = destructive_audit_action(request);
-  shared.run_handler(exchange);
+  shared->run_handler(exchange);
   if (!exchange->was_rejected()) {
-    shared.options.authenticator->audit(request.caller->name(), request.peer, action, "requested");
+    shared->options.authenticator->audit(request.caller->name(), request.peer, action, "requested");
   }
 }
 
-void Connection::audit_response(const SocketExchange& exchange, int status) {
+void Connection::audit_response(const Server::SharedState& shared, const SocketExchange& exchange,
+                                int status) {
   const Request& request = exchange.request();
   const bool may_have_run = listener::may_have_run(status);
-  if (deletes_data(exchange) && may_have_run && shared_->options.on_deletion) {
-    shared_->options.on_deletion(request.caller.get(), request.peer, deletion_of(exchange));
+  if (deletes_data(exchange) && may_have_run && shared.options.on_deletion) {
+    shared.options.on_deletion(request.caller.get(), request.peer, deletion_of(exchange));
   }
-  listener::Authenticator* const authenticator = shared_->options.authenticator;
+  listener::Authenticator* const authenticator = shared.options.authenticator;
   if (authenticator == nullptr) {
     return;
   }
@@ -313,9 +342,11 @@ void Connection::audit_response(const SocketExchange& exchange, int status) {
       (is_destructive && !may_have_run)) {
     authenticator->audit(caller == nullptr ? "" : caller->name(), request.peer,
                          audit_action(name_of(request.method), request.target),
-                         std::to_string(status));
+                         changes_cluster(exchange) ? outcome_of_change(caller.get(), status)
+                                                   : std::to_string(status));
   } else if (status < 300 && route != nullptr && (route->serves_backup || is_harmless_copy)) {
-    authenticator->audit(caller->name(), request.peer,
+    // Any token can copy nothing, so its lines must not multiply with its addresses.
+    authenticator->audit(caller->name(), route->serves_backup ? request.peer : "",
                          audit_action(name_of(request.method), route->pattern), "served");
   }
 }

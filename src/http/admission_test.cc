@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the limits on request bodies, before authentication and with concurrent senders.
 #include <climits>
+#include <future>
+#include <optional>
 
 #include "http/encoding.h"
 #include "http/server_fixture_test.h"
@@ -128,6 +130,36 @@ TEST_F(HttpAdmission, an_invalid_destructive_request_is_not_audited_as_requested
   EXPECT_TRUE(client.read_until("\r\n").starts_with("HTTP/1.1 400 "));
   stop();
   EXPECT_EQ(gate_.notes, "POST /wipe 400\n");
+}
+
+TEST_F(HttpAdmission, a_change_that_fails_halfway_is_audited_as_requested) {
+  router_.add({.method = Method::kPost, .pattern = "/nodes", .access = RouteAccess::kAdmin},
+              [](const Request&, Responder responder) {
+                responder.send(error_response(Status(Code::kUnavailable, "no leader")));
+              });
+  options_.authenticator = &gate_;
+  Client client(start());
+  client.send("POST /nodes HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n\r\n");
+  EXPECT_TRUE(client.read_until("\r\n").starts_with("HTTP/1.1 503 "));
+  stop();
+  EXPECT_EQ(gate_.notes, "POST /nodes requested\n");
+}
+
+TEST_F(HttpAdmission, a_change_is_audited_even_if_its_client_has_gone) {
+  std::promise<void> is_answered;
+  std::optional<Responder> pending;
+  router_.add({.method = Method::kPost, .pattern = "/nodes", .access = RouteAccess::kAdmin},
+              [&](const Request&, Responder responder) {
+                pending.emplace(std::move(responder)).on_disconnect([&] {
+                  pending->send({});
+                  is_answered.set_value();
+                });
+              });
+  options_.authenticator = &gate_;
+  Client(start()).send("POST /nodes HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n\r\n");
+  is_answered.get_future().wait();
+  stop();
+  EXPECT_EQ(gate_.notes, "POST /nodes 200\n");
 }
 
 TEST_F(HttpAdmission, an_admin_can_read_but_not_write_while_the_audit_log_is_unavailable) {

@@ -343,7 +343,7 @@ void Connection::handle(const std::weak_ptr<Server::SharedState>& server,
   } else if (const Status header_check = exchange->resolve_headers(); !header_check.ok()) {
     exchange->send(error_response(header_check));
   } else {
-    run_and_audit(*shared, exchange);
+    run_and_audit(shared, exchange);
   }
 }
 

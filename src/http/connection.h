@@ -29,7 +29,8 @@ class Connection final : public listener::Connection {
              AcceptInfo accept_info);
 
   // ---- for SocketExchange and SocketBodyStream --------------------------------------------------
-  void send_response(const SocketExchange& exchange, Response response);
+  // Returns false if the connection has been closed instead.
+  [[nodiscard]] bool send_response(const SocketExchange& exchange, Response response);
   void watch_for_disconnect(UniqueFunction<void()> on_disconnect);
   bool begin_stream(SocketExchange& exchange, Response response,
                     UniqueFunction<void()> on_disconnect);
@@ -88,9 +89,10 @@ class Connection final : public listener::Connection {
   void recheck_rights(Instant now);
   void end_recheck(SocketExchange& exchange, const Result<CallerRef>& auth_result);
   void reject_unauthenticated(const Status& status);
-  static void run_and_audit(Server::SharedState& shared,
+  static void run_and_audit(const std::shared_ptr<Server::SharedState>& shared,
                             const std::shared_ptr<SocketExchange>& exchange);
-  void audit_response(const SocketExchange& exchange, int status);
+  static void audit_response(const Server::SharedState& shared, const SocketExchange& exchange,
+                             int status);
 
   void notify_disconnect();
   [[nodiscard]] size_t input_buffer_max() const;

@@ -79,9 +79,9 @@ void Connection::append_head(const Response& response, bool keep_alive, BodyFram
   head += "\r\n";
 }
 
-void Connection::send_response(const SocketExchange& exchange, Response response) {
+bool Connection::send_response(const SocketExchange& exchange, Response response) {
   if (!is_in_state(State::kHandling)) {
-    return;  // the client has gone
+    return false;  // the client has gone
   }
   on_disconnect_ = nullptr;
   // A health check never logs in, and the time limit for that must not interrupt its next request.
@@ -93,7 +93,7 @@ void Connection::send_response(const SocketExchange& exchange, Response response
       // There is no memory for the response, so close the connection. An error response would tell
       // the client that the request failed, although it may have changed data.
       close();
-      return;
+      return false;
     }
     response = error_response(Status(
         Code::kResourceExhausted,
@@ -112,8 +112,9 @@ void Connection::send_response(const SocketExchange& exchange, Response response
   }
   shared_->record_response(exchange.route(), response.status,
                            shared_->now() - exchange.start_time());
-  audit_response(exchange, response.status);
+  audit_response(*shared_, exchange, response.status);
   finish_response(keep_alive);
+  return true;
 }
 
 void Connection::finish_response(bool keep_alive) {
@@ -139,7 +140,7 @@ bool Connection::begin_stream(SocketExchange& exchange, Response response,
   }
   shared_->record_response(exchange.route(), response.status,
                            shared_->now() - exchange.start_time());
-  audit_response(exchange, response.status);
+  audit_response(*shared_, exchange, response.status);
   stream_chunked_ = !exchange.is_http_1_0();
   stream_keep_alive_ = stream_chunked_ && exchange.keep_alive() && !shared_->is_draining();
   stream_is_sse_ = response.content_type == "text/event-stream";

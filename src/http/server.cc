@@ -187,6 +187,7 @@ Server::Server(boost::asio::io_context& loop, const env::Clock& clock, Router& r
 }
 
 Server::~Server() {
+  shared_->is_server_destroyed = true;
   shared_->stop();
   shared_->work_queues.clear();
 }

@@ -52,6 +52,8 @@ struct Server::SharedState final : listener::ConnectionSet {
   Instant slow_handler_end;
   std::unordered_map<const Router::Route*, RouteMetrics> route_metrics;
   std::string date_header;  // the value of the Date header; on_sweep() refreshes it
+  // Connections can outlive the Server, and the objects that `options` refers to.
+  bool is_server_destroyed = false;
 };
 
 }  // namespace quorate::http

@@ -157,8 +157,12 @@ void SocketExchange::send(Response response) {
   }
   has_responded_ = true;
   was_rejected_ = !listener::may_have_run(response.status);
-  if (const std::shared_ptr<Connection> connection = connection_.lock()) {
-    connection->send_response(*this, std::move(response));
+  const int status = response.status;
+  const std::shared_ptr<Connection> connection = connection_.lock();
+  const bool is_sent =
+      connection != nullptr && connection->send_response(*this, std::move(response));
+  if (!is_sent && on_unsent_) {
+    on_unsent_(*this, status);
   }
 }
 

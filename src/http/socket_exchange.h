@@ -22,6 +22,9 @@ class SocketExchange final : public Exchange, public std::enable_shared_from_thi
   [[nodiscard]] std::shared_ptr<BodyStream> stream(Response response,
                                                    UniqueFunction<void()> callback) override;
 
+  // The callback gets the status of a response that cannot be sent, because the client has gone.
+  using OnUnsent = UniqueFunction<void(const SocketExchange& exchange, int status)>;
+  void on_unsent_response(OnUnsent callback) { on_unsent_ = std::move(callback); }
   void mark_authenticated();
   void set_match(Router::Route* route, RequestTarget target, Router::Match match);
   // REQUIRES: set_match() was called.
@@ -52,6 +55,7 @@ class SocketExchange final : public Exchange, public std::enable_shared_from_thi
   Instant started_at_;
   std::unique_ptr<Decompressor> decompressor_;  // set while the body is being decompressed
   Router::Route* route_ = nullptr;
+  OnUnsent on_unsent_;
   bool has_responded_ = false;
   bool is_blocking_ = false;
   bool was_rejected_ = false;

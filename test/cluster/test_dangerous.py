@@ -257,6 +257,19 @@ def test_an_invalid_request_of_an_administrator_is_not_logged_as_a_change(node):
     assert len(audited(node, "clumsy", "refused")) == 1
 
 
+def test_a_reader_cannot_multiply_its_lines_by_using_many_addresses(node):
+    token = token_of(node, "roamer", "--grant", "reader:kv:")
+    began = time.time()
+    for host in range(1, 21):
+        with httpx.Client(transport=httpx.HTTPTransport(local_address=f"127.0.3.{host}")) as client:
+            client.post(
+                f"http://127.0.0.1:{node.http}/v1/kv:commands",
+                headers={"Authorization": f"Bearer {token}"},
+                timeout=30,
+            ).raise_for_status()
+    assert 1 <= audit_log(node).count('"caller":"roamer"') <= 2 + (time.time() - began) // 60
+
+
 def test_reading_the_data_through_the_backup_routes_is_audited(node, tmp_path):
     token = token_of(node, "copier", "--grant", "admin")
     there = ["--token", token, "--node", f"127.0.0.1:{node.http}"]
@@ -287,6 +300,7 @@ def test_rejected_requests_cannot_push_a_change_out_of_a_small_audit_log(tmp_pat
         node.start()
         cluster.wait(lambda: "" if node.ready() else "the node is not ready")
         token = token_of(node, "reader", "--grant", "reader:kv:")
+        lock_token = token_of(node, "locker", "--grant", "writer:lock:")
         changes = (node.data / "audit.log").read_text()
         assert "POST /access/tokens" in changes
         reader = redis.Redis(port=node.resp, password=token, socket_timeout=60)
@@ -306,7 +320,8 @@ def test_rejected_requests_cannot_push_a_change_out_of_a_small_audit_log(tmp_pat
             assert post(node, "wrong", f"/v1/queues/{'x' * 1_000}/redrive", {}).status_code == 401
         assert (node.data / "audit.log").read_text() == changes
 
-        send_invalid_requests(node, token)
+        for each in (token, lock_token):
+            send_invalid_requests(node, each)
         assert (node.data / "audit.log").read_text() == changes
 
         node.token = ROOT
