@@ -34,21 +34,15 @@ class Walk:
         self.caches = {
             node: quorate.Cache(REGION, [cluster.address(node)], timeout=60) for node in NODES
         }
-        self.caches[1].configure(write_back="1h")
+        self.caches[1].configure(write_back=3600)
         self.caches[1].put(KEY, "old")
         leader = next(node for node, state in self.states().items() if state == "M")
         self.order = [leader, *(node for node in NODES if node != leader)]
 
     def states(self):
         return {
-            n["node"]: "M"
-            if n["modified"]
-            else "E"
-            if n["exclusive"]
-            else "S"
-            if n["shared"]
-            else "I"
-            for n in self.caches[1].stats()["nodes"]
+            n.node: "M" if n.modified else "E" if n.exclusive else "S" if n.shared else "I"
+            for n in self.caches[1].info().nodes
         }
 
     def show(self, step, in_report):
@@ -64,9 +58,9 @@ class Walk:
         self.show(f"node {node} reads", in_report)
 
     def save(self):
-        self.caches[1].configure(write_back="10ms")
+        self.caches[1].configure(write_back=0.01)
         wait_for("the value to be saved", lambda: "M" not in self.states().values())
-        self.caches[1].configure(write_back="1h")  # the next write stays modified
+        self.caches[1].configure(write_back=3600)  # the next write stays modified
 
     def run(self):
         first, second, third = self.order

@@ -29,12 +29,12 @@ QUEUES, PRODUCERS, CONSUMERS = 10, 5, 10  # the last two for each queue
 def with_threads(nodes, end, acks_each):
     def produce(queue):
         while time.monotonic() < end:
-            queue.send(BODY)
+            queue.produce(BODY)
 
     def consume(queue):
         batch = []
-        while batch or not all(each.done() for each in producers) or queue.stats()["waiting"]:
-            batch = queue.receive(limit=10, wait=1, **{} if acks_each else {"ack": batch})
+        while batch or not all(each.done() for each in producers) or queue.info().waiting:
+            batch = queue.consume(limit=10, wait=1, **{} if acks_each else {"ack": batch})
             for message in batch if acks_each else ():
                 message.ack()
 
@@ -43,25 +43,25 @@ def with_threads(nodes, end, acks_each):
         producers = [pool.submit(produce, queue) for queue in queues * PRODUCERS]
         for each in producers + [pool.submit(consume, queue) for queue in queues * CONSUMERS]:
             each.result()
-    return [queue.stats() for queue in queues]
+    return [queue.info() for queue in queues]
 
 
 async def with_tasks(nodes, end, acks_each):
     async def produce(queue):
         while time.monotonic() < end:
-            await queue.send(BODY)
+            await queue.produce(BODY)
 
     async def consume(queue):
         batch = []
-        while batch or not producers.done() or (await queue.stats())["waiting"]:
-            batch = await queue.receive(limit=10, wait=1, **{} if acks_each else {"ack": batch})
+        while batch or not producers.done() or (await queue.info()).waiting:
+            batch = await queue.consume(limit=10, wait=1, **{} if acks_each else {"ack": batch})
             for message in batch if acks_each else ():
                 await message.ack()
 
     queues = [aio.Queue(f"tasks-{number}", nodes) for number in range(QUEUES)]
     producers = asyncio.gather(*map(produce, queues * PRODUCERS))
     await asyncio.gather(producers, *map(consume, queues * CONSUMERS))
-    return [await queue.stats() for queue in queues]
+    return [await queue.info() for queue in queues]
 
 
 def seconds_of_nodes(cluster):
@@ -74,7 +74,7 @@ def main():
     parser.add_argument(
         "--ack-each",
         action="store_true",
-        help="call message.ack() instead of passing `ack` to receive()",
+        help="call message.ack() instead of passing `ack` to consume()",
     )
     options = parser.parse_args()
     loads = {"threads": with_threads, "asyncio": lambda *given: asyncio.run(with_tasks(*given))}
@@ -87,10 +87,8 @@ def main():
             before = seconds_of_nodes(cluster)
             queues = load(nodes, time.monotonic() + options.seconds, options.ack_each)
             used = seconds_of_nodes(cluster) - before
-            sent = sum(each["produced"] for each in queues)
-            if any(
-                not each["produced"] == each["delivered"] == each["acknowledged"] for each in queues
-            ):
+            sent = sum(each.produced for each in queues)
+            if any(not each.produced == each.delivered == each.acknowledged for each in queues):
                 sys.exit(f"not every message was delivered once and acknowledged: {queues}")
             print(f"{name}: {used * 1e6 / sent:.0f} us for each of {sent} messages")
 

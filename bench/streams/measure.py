@@ -481,14 +481,14 @@ BATCHES_PER_SECOND = 100
 def delays_of(queue, total, batches):
     """Returns, for each batch, the seconds from its scheduled time until total() includes it."""
     orders = [json.dumps({"customer": one, "amount": 1}) for one in range(CUSTOMERS)]
-    queue.send_many(orders)
+    queue.produce_many(orders)
     wait_until(lambda: total() == 1)
     due = [time.monotonic() + i / BATCHES_PER_SECOND for i in range(batches)]
 
     def send(moments):
         for moment in moments:
             time.sleep(max(moment - time.monotonic(), 0))
-            queue.send_many(orders)
+            queue.produce_many(orders)
 
     senders = [threading.Thread(target=send, args=(due[i::4],)) for i in range(4)]
     for sender in senders:

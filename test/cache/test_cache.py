@@ -48,12 +48,12 @@ def test_every_node_returns_the_newest_value(shared):
         key = f"newest-{number % 5}"
         each[number % len(each)].put(key, str(number))
         assert [cache.get(key) for cache in each] == [str(number).encode()] * len(each)
-    stats = each[0].stats()
-    assert len(stats["nodes"]) == len(each)
+    stats = each[0].info()
+    assert len(stats.nodes) == len(each)
     for cache in each:
         for _ in range(20):
             cache.get("newest-1")
-    hits = [sum(node["hits"] for node in cache.stats()["nodes"]) for cache in each]
+    hits = [sum(node.hits for node in cache.info().nodes) for cache in each]
     assert hits[0] > 0, "the nodes read from their memory"
 
 
@@ -64,8 +64,8 @@ def test_a_key_stays_cached_while_it_is_being_written(shared, ttl):
     for number in range(40):
         each[number % len(each)].put("k", str(number), ttl=ttl)
         assert [cache.get("k") for cache in each] == [str(number).encode()] * len(each)
-    for node in each[0].stats()["nodes"]:
-        assert node["hits"] + node["misses"] == 40 and node["hits"] >= 20, node
+    for node in each[0].info().nodes:
+        assert node.hits + node.misses == 40 and node.hits >= 20, node
 
 
 def test_a_redis_write_is_visible_in_the_cache_of_every_node(shared):
@@ -219,15 +219,15 @@ def test_a_value_loaded_before_a_delete_is_not_stored(shared):
 
 def test_the_size_limit_of_a_cache_region_applies_on_every_node(shared):
     with cache_of(shared, "small") as cache:
-        assert cache.configure(entries_max=10, eviction="lru", ttl="1h")
+        assert cache.configure(entries_max=10, eviction="lru", ttl=3600)
         assert not cache.configure(entries_max=5)
         cache.put_many({f"k{number}": "v" for number in range(100)})
     for cache in caches_of_each_node(shared, "small"):
         for number in range(100):
             assert cache.get(f"k{number}") == b"v"
-        stats = cache.stats()
-        assert (stats["entries_max"], stats["eviction"]) == (5, "lru")
-        assert all(node["entries"] <= 5 for node in stats["nodes"])
+        stats = cache.info()
+        assert (stats.settings.entries_max, stats.settings.eviction) == (5, "lru")
+        assert all(node.entries <= 5 for node in stats.nodes)
 
 
 def test_statistics_are_per_region_and_per_node(shared):
@@ -240,13 +240,13 @@ def test_statistics_are_per_region_and_per_node(shared):
             assert [one.get("k"), one.get("k")] == [b"v", b"v"]
         cache.put("k", "w")
         assert [one.get("k") for one in each] == [b"w"] * len(each)
-        readers = [node for node in cache.stats()["nodes"] if node["misses"]]
+        readers = [node for node in cache.info().nodes if node.misses]
         assert len(readers) >= len(each) - 1, "all but the leader of the key read by messages"
         for node in readers:
-            assert node["hits"] >= 1 and node["invalidations"] >= 1
-            assert node["messages"] >= 5, "two requests with responses, and a notification"
-            assert all(node[state] <= node["entries"] for state in STATES)
-        assert sum(node["messages"] for node in unread.stats()["nodes"]) == 0
+            assert node.hits >= 1 and node.invalidations >= 1
+            assert node.messages >= 5, "two requests with responses, and a notification"
+            assert all(getattr(node, state) <= node.entries for state in STATES)
+        assert sum(node.messages for node in unread.info().nodes) == 0
 
 
 def test_the_cli_puts_gets_and_deletes_a_cached_value(shared):

@@ -56,13 +56,13 @@ def test_a_region_without_a_backing_store_is_coherent_on_all_nodes(shared):
     assert each[2].get_many(["k1", "k2", "none"]).keys() == {b"k1", b"k2"}
     assert each[0].invalidate("k") == 7
     assert each[1].get("k2") is None
-    states = [(node["modified"], node["exclusive"]) for node in each[0].stats()["nodes"]]
+    states = [(node.modified, node.exclusive) for node in each[0].info().nodes]
     assert len(states) == len(each) and all(modified == 0 for modified, _ in states)
 
 
 def test_a_write_retried_with_the_same_idempotency_key_is_applied_once(shared):
     region(shared, "once", backing="none")
-    region(shared, "once-later", write_back="1s")
+    region(shared, "once-later", write_back=1)
     nodes = [node.client() for node in shared.nodes.values()]
     for path in ("/v1/caches/once/k", "/v1/caches/once-later/k"):
         first = nodes[0].put(path, "1", {"Idempotency-Key": "first"})
@@ -153,7 +153,7 @@ def test_values_are_stored_in_a_backing_redis_server(shared, server):
     assert cache.delete("a") == 1 and server.client.get("a") is None
     assert not cache.cas("by-others", "z", 0)
     assert cache.cas("new", "1", 0) and server.client.get("new") == b"1"
-    assert cache.stats()["redis"] == f"127.0.0.1:{server.port}/0"
+    assert cache.info().settings.redis == f"127.0.0.1:{server.port}/0"
 
 
 def test_a_stalled_backing_redis_does_not_extend_a_ttl(shared, server):
@@ -161,7 +161,7 @@ def test_a_stalled_backing_redis_does_not_extend_a_ttl(shared, server):
         shared,
         "stalled",
         backing="redis",
-        write_back="10ms",
+        write_back=0.01,
         redis=f"redis://127.0.0.1:{server.port}/4",
     )
     client = redis.Redis(port=server.port, db=4)
@@ -234,21 +234,17 @@ def test_cached_values_are_served_while_the_backing_redis_is_down(shared, server
 
 def test_write_back_saves_values_after_a_delay(shared, server):
     cache = region(
-        shared,
-        "later",
-        backing="redis",
-        write_back="1s",
-        redis=f"redis://127.0.0.1:{server.port}/2",
+        shared, "later", backing="redis", write_back=1, redis=f"redis://127.0.0.1:{server.port}/2"
     )
     client = redis.Redis(port=server.port, db=2)
     begun = time.monotonic()
     for number in range(50):
         cache.put("count", str(number))
-    early = client.get("count"), sum(node["modified"] for node in cache.stats()["nodes"])
+    early = client.get("count"), sum(node.modified for node in cache.info().nodes)
     if time.monotonic() - begun < 0.9:
         assert early == (None, 1)
     wait_until(lambda: client.get("count") == b"49")
-    wait_until(lambda: sum(node["modified"] for node in cache.stats()["nodes"]) == 0)
+    wait_until(lambda: sum(node.modified for node in cache.info().nodes) == 0)
     assert cache.delete("count") == 1 and cache.get("count") is None
     wait_until(lambda: client.get("count") is None)
 
@@ -256,7 +252,7 @@ def test_write_back_saves_values_after_a_delay(shared, server):
 def test_a_graceful_stop_flushes_dirty_values(tmp_path):
     with Cluster(tmp_path / "cluster", settings=CALM) as cluster:
         cluster.start().wait_settled()
-        cache = region(cluster, "later", write_back="60s")
+        cache = region(cluster, "later", write_back=60)
         cache.put_many({f"k{number}": str(number) for number in range(100)})
         for node in list(cluster.nodes.values())[:2]:
             node.stop()
@@ -283,7 +279,7 @@ def test_a_graceful_stop_under_writes_loses_no_acknowledged_value(tmp_path, serv
             cluster.start().wait_settled(),
             "later",
             backing="redis",
-            write_back="1h",
+            write_back=3600,
             redis=f"redis://127.0.0.1:{server.port}/0",
         )
         node = cluster.leader(1)
@@ -298,7 +294,7 @@ def test_a_graceful_stop_under_writes_loses_no_acknowledged_value(tmp_path, serv
             stop.set()
             for writer in writers:
                 writer.join()
-        quorate.Cache("later", nodes_of(cluster), timeout=30).drop()  # saves the rest
+        quorate.Cache("later", nodes_of(cluster), timeout=30).delete_region()  # saves the rest
         assert server.client.exists(*acknowledged) == len(acknowledged)
 
 
@@ -316,16 +312,16 @@ def test_a_node_may_not_stop_while_its_values_cannot_be_saved(shared, server):
         shared,
         "unsaved",
         backing="redis",
-        write_back="1h",
+        write_back=3600,
         redis=f"redis://127.0.0.1:{server.port}/4",
     )
     cache.put("k", "1")
-    (holder,) = (each["node"] for each in cache.stats()["nodes"] if each["modified"])
+    (holder,) = (each.node for each in cache.info().nodes if each.modified)
     wait_until(lambda: must_run() == {(number, holder) for number in shared.nodes})
     assert "cannot be reached" in " ".join(shared.nodes[holder].status(30)["warnings"])
     server.start()
     wait_until(lambda: not must_run())
-    cache.drop()
+    cache.delete_region()
 
 
 @pytest.mark.soak
@@ -349,7 +345,7 @@ def test_a_large_backlog_is_saved_after_an_outage(tmp_path, server, action):
             cluster,
             "later",
             backing="redis",
-            write_back="1h",
+            write_back=3600,
             redis=f"redis://127.0.0.1:{server.port}/0",
         )
         for batch in range(300):
@@ -399,12 +395,12 @@ def test_a_graceful_stop_under_load_saves_every_acknowledged_write(
 
     with Cluster(tmp_path / "cluster", count, {**CALM, "stop_timeout": "25s"}) as cluster:
         cache = region(
-            cluster.start().wait_settled(), "later", backing="redis", redis=distant, write_back="1h"
+            cluster.start().wait_settled(), "later", backing="redis", redis=distant, write_back=3600
         )
         acknowledged, done = [f"{{a}}{key}" for key in range(backlog + 1)], threading.Event()
         for begin in range(0, len(acknowledged), 500):
             cache.put_many(dict.fromkeys(acknowledged[begin : begin + 500], "1"))
-        stopping = cluster.nodes[max(cache.stats()["nodes"], key=lambda n: n["modified"])["node"]]
+        stopping = cluster.nodes[max(cache.info().nodes, key=lambda n: n.modified).node]
         entry = next((node for node in cluster.running() if node is not stopping), stopping)
         writer = threading.Thread(target=write)
         writer.start()
@@ -422,10 +418,10 @@ def test_a_graceful_stop_under_load_saves_every_acknowledged_write(
 def test_a_cluster_that_stops_as_a_whole_saves_its_values(tmp_path):
     """One node has all the values, and needs the others for a majority."""
     with Cluster(tmp_path / "cluster", settings=CALM) as cluster:
-        cache = region(cluster.start().wait_settled(), "later", write_back="1h")
+        cache = region(cluster.start().wait_settled(), "later", write_back=3600)
         values = {b"{a}%d" % number: b"1" for number in range(2_000)}
         cache.put_many(values)
-        saving = max(cache.stats()["nodes"], key=lambda node: node["modified"])["node"]
+        saving = max(cache.info().nodes, key=lambda node: node.modified).node
         nodes = sorted(cluster.running(), key=lambda node: node.number != saving)
         for node in nodes:
             node.process.send_signal(signal.SIGUSR1)
@@ -443,7 +439,7 @@ def test_a_keyspace_cannot_be_dropped_while_one_of_its_databases_is_a_backing(sh
 
 
 def test_a_leadership_transfer_flushes_dirty_values(steady):
-    cache = region(steady.wait_settled(), "moved", write_back="60s")
+    cache = region(steady.wait_settled(), "moved", write_back=60)
     values = {b"k%d" % number: b"%d" % number for number in range(2_000)}
     cache.put_many(values)
     for group in range(1, GROUPS + 1):
@@ -475,7 +471,7 @@ def test_only_cache_commands_can_use_a_backed_keyspace(shared):
 def test_leaders_are_balanced_in_spite_of_unsaved_values(tmp_path):
     with Cluster(tmp_path / "cluster", settings=CALM) as cluster:
         cluster.start().wait_settled()
-        cache = region(cluster, "later", write_back="1h")
+        cache = region(cluster, "later", write_back=3600)
         returning = cluster.leader(1)
         returning.stop()
         values = {b"k%d" % number: b"%d" % number for number in range(500)}

@@ -4,8 +4,8 @@
 import asyncio
 import inspect
 import json
+import os
 import subprocess
-import threading
 import time
 
 import pytest
@@ -43,18 +43,9 @@ def verbs(kind):
     }
 
 
-# Methods that the parts of the client call on each other, and that users do not need.
-INTERNAL = {
-    "Held": {"covers", "learn_token", "learn_grant", "learn_held"},
-    "LockSession": {"forget", "interrupt", "watch_call"},
-}
-
-
 @pytest.mark.parametrize("name", aio.__all__)
 def test_the_sync_and_async_clients_have_the_same_methods(name):
-    threads, tasks = verbs(getattr(quorate, name)), verbs(getattr(aio, name))
-    for verb in set(threads) - INTERNAL.get(name, set()):
-        assert tasks.get(verb) == threads[verb], verb
+    assert verbs(getattr(aio, name)) == verbs(getattr(quorate, name))
 
 
 def test_the_async_client_reads_and_writes_keys(shared):
@@ -68,20 +59,20 @@ def test_the_async_client_reads_and_writes_keys(shared):
             assert await db.increment("a/n", 5) == 5 and await db.append("a/k", "w") == 2
             assert await db.set_range("a/k", 1, "x") == 2 and (await db.get("a/k")).text == "vx"
             assert await db.put_many({f"a/m{n}": str(n) for n in range(9)}) == 9
-            assert [item.text async for item in db.scan("a/m", page=4)] == list("012345678")
+            assert [item.text async for item in db.scan("a/m", page_size=4)] == list("012345678")
             assert [item.text for item in await db.get_many(["a/m3", "a/m1"])] == ["3", "1"]
             assert await db.delete("a/m0") and await db.delete_many(["a/m1", "a/none"]) == 1
-            assert await db.touch_many(["a/m2"], ttl=60) == 1 and await db.expire("a/m3", 60)
-            assert (await db.txn(then=[{"op": "put", "key": "a/t", "value": "1"}])).succeeded
+            assert await db.touch_many(["a/m2"], ttl=60) == 1 and await db.touch("a/m3", 60)
+            assert (await db.txn(then=[quorate.Op.put("a/t", "1")])).held
             assert await db.exists("a/t")
             rated = [await db.rate_limit("a/r", burst=1, tokens=1, period=3600) for _ in range(2)]
             assert [each.allowed for each in rated] == [True, False]
             await db.put_many({f"a/j{n}": json.dumps({"age": n}) for n in range(3)})
             assert await db.create_index("a_ages", "age")
-            while (await db.indexes())[0]["state"] != "ready":
+            while (await db.indexes())[0].state != "ready":
                 await asyncio.sleep(0.05)
             assert [item.key async for item in db.find("a_ages", above=0)] == [b"a/j1", b"a/j2"]
-            assert await db.drop_index("a_ages") and (await db.stats())["keys"] > 0
+            assert await db.delete_index("a_ages") and (await db.stats()).keys > 0
             assert await db.delete_prefix("a/") > 10
 
     run(work())
@@ -143,17 +134,17 @@ def test_a_watch_goes_on_while_a_node_dies(cluster):
 def test_the_async_client_sends_and_consumes_messages(shared):
     async def work():
         async with aio.Queue("aio", nodes_of(shared), timeout=30) as queue:
-            waiting = asyncio.create_task(queue.receive(wait=30))
+            waiting = asyncio.create_task(queue.consume(wait=30))
             await asyncio.to_thread(wait_for_blocked_clients, shared.nodes.values(), 1)
-            assert await queue.send("first", key="k", headers={"a": "b"})
+            assert await queue.produce("first", key="k", headers={"a": "b"})
             (message,) = await waiting
             assert (message.text, message.key, message.headers) == ("first", b"k", {"a": "b"})
             await message.extend(60)
             await message.nack()
-            (message,) = await queue.receive(wait=30)
+            (message,) = await queue.consume(wait=30)
             assert message.deliveries == 2
             await message.ack()
-            assert await queue.receive() == [] and (await queue.stats())["in_flight"] == 0
+            assert await queue.consume() == [] and (await queue.info()).in_flight == 0
 
     run(work())
 
@@ -168,15 +159,15 @@ def test_the_async_client_supports_locks_and_elections(shared):
         ):
             async with mine.acquire("aio/lock") as held:
                 await db.put("aio/k", "v", fence=held)
-                with pytest.raises(quorate.TimedOut):
+                with pytest.raises(quorate.LockBusy):
                     await other.acquire("aio/lock", wait=0)
                 waiting = asyncio.create_task(waits(other))
-                while not (await mine.info("aio/lock"))["waiters"]:
+                while not (await mine.info("aio/lock")).waiters:
                     await asyncio.sleep(0.02)
                 waiting.cancel()
                 with pytest.raises(asyncio.CancelledError):
                     await waiting
-                while (await mine.info("aio/lock"))["waiters"]:
+                while (await mine.info("aio/lock")).waiters:
                     await asyncio.sleep(0.02)
             async with aio.ReadWriteLock(mine, "aio/lock").write(wait=30):
                 pass
@@ -184,12 +175,12 @@ def test_the_async_client_supports_locks_and_elections(shared):
                 pass
             async with aio.Election(mine, "aio/leader") as election:
                 await db.put("aio/k", "leader", fence=election)
-                assert await election.leader() == (mine.owner, election.term)
+                assert (await election.leader()).token == election.term
             with pytest.raises(quorate.LeaseLost):
                 await db.put("aio/k", "late", fence=election)
             shared.wait_caught_up()  # a watch shows what its node has applied
             events = mine.watch("aio/")
-            assert (await events.__anext__())["type"] == "ready"
+            assert (await events.__anext__()).kind == "ready"
             await events.aclose()
 
     async def waits(session):
@@ -199,25 +190,31 @@ def test_the_async_client_supports_locks_and_elections(shared):
     run(work())
 
 
-def test_a_lock_that_is_granted_to_a_cancelled_task_is_released(shared):
+def test_a_large_gather_uses_a_bounded_number_of_connections(shared):
     async def work():
-        async with aio.LockSession(nodes_of(shared), timeout=30) as session:
-            released, began, goes_on = [], threading.Event(), threading.Event()
+        async with connect(shared, timeout=100) as db:
+            before = len(os.listdir("/proc/self/fd"))
+            numbers = asyncio.gather(*(db.increment("gather") for _ in range(500)))
+            peak = 0
+            while not numbers.done():
+                peak = max(peak, len(os.listdir("/proc/self/fd")) - before)
+                await asyncio.sleep(0)
+            assert sorted(await numbers) == list(range(1, 501)) and peak <= 64
 
-            def acquire():
-                began.set()
-                goes_on.wait(30)
-                return "lock"
+    run(work())
 
-            task = asyncio.create_task(session.run(acquire, undo=released.append))
-            while not began.is_set():
-                await asyncio.sleep(0.01)
-            task.cancel()
-            with pytest.raises(asyncio.CancelledError):
-                await task
-            goes_on.set()
-            while released != ["lock"]:
-                await asyncio.sleep(0.02)
+
+def test_a_forked_child_leaves_the_connections_of_its_parent_usable(shared):
+    async def work():
+        async with aio.Client(nodes_of(shared)[:1], timeout=300, attempt_timeout=300) as db:
+            await db.put("forked", "parent")
+            if not (child := os.fork()):
+                try:
+                    asyncio.run(db.put("forked", "child"))
+                finally:
+                    os._exit(0)
+            os.waitpid(child, 0)
+            assert (await db.get("forked")).text == "child"
 
     run(work())
 
@@ -258,9 +255,9 @@ def test_the_sync_and_async_clients_support_tls_and_authentication(directory, tm
     certs = {
         name: str(tmp_path / "certs" / file)
         for name, file in (
-            ("authority", "ca.pem"),
-            ("certificate", "client-app.pem"),
-            ("key", "client-app.key"),
+            ("tls_authority", "ca.pem"),
+            ("tls_certificate", "client-app.pem"),
+            ("tls_key", "client-app.key"),
         )
     }
     settings = {

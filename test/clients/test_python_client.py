@@ -12,6 +12,7 @@ import subprocess
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -55,13 +56,13 @@ def test_single_key_operations_work(shared):
         assert db.put("k", b"\xff\x00", if_version=1, ttl=60) == 2
         assert 50 < db.get("k").ttl <= 60
         assert db.persist("k") and db.get("k").ttl is None
-        assert db.expire("k", 0.2)
+        assert db.touch("k", 0.2)
         end = time.monotonic() + 30
         while db.get("k", "gone") != "gone":
             assert time.monotonic() < end, "it lives on"
         with pytest.raises(ValueError, match="must not be empty"):
             db.get("")
-        assert not db.expire("none", 5) and not db.persist("none") and not db.persist("n")
+        assert not db.touch("none", 5) and not db.persist("none") and not db.persist("n")
         assert db.increment("n") == 1 and db.increment("n", -5) == -4
         assert db.append("t", "ab") == 2 and db.append("t", b"c") == 3
         assert db.set_range("t", 5, "z") == 6 and db.get("t").value == b"abc\0\0z"
@@ -77,17 +78,22 @@ def test_multi_key_operations_work(cluster):
         assert db.put_many(items) == 250
         found = db.get_many(["m/007", "none", b"m/249"])
         assert [item and item.value for item in found] == [b"\xfe7", None, b"\xfe249"]
-        assert [item.key for item in db.scan("m/", page=7)] == sorted(items)
+        assert [item.key for item in db.scan("m/", page_size=7)] == sorted(items)
         assert db.touch_many(["m/007", "none", b"m/249"], ttl=60) == 2
         assert 50 < db.get("m/007").ttl <= 60 and db.get("m/008").ttl is None
         assert db.put_many({}) == db.delete_many([]) == db.touch_many([], ttl=1) == 0
         assert db.get_many([]) == []
-        assert db.touch_many(["m/007"]) == 1 and db.get("m/007").ttl is None
+        assert db.persist_many(["m/007"]) == 1 and db.get("m/007").ttl is None
         backwards = [item.key for item in db.scan(start="m/240", end="m/245", reverse=True)]
         assert backwards == [b"m/%03d" % n for n in (244, 243, 242, 241, 240)]
+        db.put("other", "")
+        assert (
+            len(list(db.scan("m/", start="m/240"))) == len(list(db.scan("m/", end="m/010"))) == 10
+        )
+        assert not list(db.scan("m/", start="n")) and db.delete("other")
         assert db.delete_many(["m/000", "m/001", "none"]) == 2
         assert db.delete_prefix("m/") == 248
-        assert db.stats()["keys"] == 0
+        assert db.stats().keys == 0
 
 
 def test_keys_are_found_through_an_index(shared):
@@ -95,16 +101,16 @@ def test_keys_are_found_through_an_index(shared):
         db.put_many({f"p/{n}": json.dumps({"user": {"age": n % 7}}) for n in range(50)})
         assert db.create_index("ages", "user.age") is True
         assert db.create_index("ages", "user.age") is False
-        wait_until(lambda: [each["state"] for each in db.indexes()] == ["ready"])
-        found = [item.key.decode() for item in db.find("ages", equals=3, page=3)]
+        wait_until(lambda: [each.state for each in db.indexes()] == ["ready"])
+        found = [item.key.decode() for item in db.find("ages", equals=3, page_size=3)]
         assert found == sorted(f"p/{n}" for n in range(3, 50, 7))
         ages = [
             json.loads(item.value)["user"]["age"]
-            for item in db.find("ages", above=1, to=4, reverse=True, page=5)
+            for item in db.find("ages", above=1, to=4, reverse=True, page_size=5)
         ]
         assert ages == sorted((n % 7 for n in range(50) if 1 < n % 7 <= 4), reverse=True)
-        assert db.drop_index("ages") is True
-        assert db.drop_index("ages") is False
+        assert db.delete_index("ages") is True
+        assert db.delete_index("ages") is False
         with pytest.raises(quorate.NotFound):
             list(db.find("ages"))
         assert db.delete_prefix("p/") == 50
@@ -112,12 +118,28 @@ def test_keys_are_found_through_an_index(shared):
 
 def test_transactions_and_rate_limits_work(shared):
     with connect(shared) as db:
-        free = [{"key": "{u}seat", "exists": False}]
-        take = [{"op": "put", "key": "{u}seat", "value": "12A"}]
-        look = [{"op": "get", "key": "{u}seat"}]
-        assert db.txn(free, take, look).succeeded
+        free = [quorate.Compare.exists("{u}seat", False)]
+        take = [quorate.Op.put("{u}seat", "12A")]
+        look = [quorate.Op.get("{u}seat")]
+        assert db.txn(free, take, look).held
         second = db.txn(free, take, look)
-        assert not second.succeeded and second.results[0]["value"] == "12A"
+        assert not second.held and second.answers[0].text == "12A"
+        op = quorate.Op
+        key, compare = b"{u}\xff", quorate.Compare
+        result = db.txn(
+            [compare.modified(key, "=", 0), compare.value("{u}seat", "!=", b"\xfe")],
+            [
+                op.get(key),
+                op.touch(key, 9),
+                op.put(key, b"\xfe", ttl=60),
+                op.append(key, "a"),
+                op.increment(key),
+                op.persist(key),
+                op.delete(key, if_version=2),
+            ],
+        )
+        assert isinstance(result.answers.pop(4), quorate.Error)
+        assert result.held and result.answers == [None, False, 1, 2, True, True]
         allowed = [db.rate_limit("r", burst=3, tokens=1, period=86_400).allowed for _ in range(5)]
         assert allowed == [True, True, True, False, False]
 
@@ -148,6 +170,24 @@ def test_a_watch_delivers_each_change_once_while_nodes_die(cluster):
         db.put("{w}k", "end")
     watcher.join(60)
     assert seen == [str(number).encode() for number in range(60)] + [b"end"]
+
+
+def test_a_watch_leaves_a_paused_node_and_ends_with_its_client(cluster, monkeypatch):
+    monkeypatch.setattr(quorate._transport, "WATCH_READ_TIMEOUT", 3600)  # only a probe can tell
+    paused, *others = cluster.nodes.values()
+    with ThreadPoolExecutor(1) as reader, connect(cluster) as db:
+        changes = db.watch("flag")
+        assert next(changes).kind == "ready"
+        paused.pause()
+        try:
+            with quorate.Client([f"127.0.0.1:{node.http}" for node in others], timeout=60) as other:
+                other.put("flag", "off")
+            assert reader.submit(next, changes).result(60).value == b"off"
+        finally:
+            paused.resume()
+        rest = reader.submit(list, changes)
+        db.close()
+        assert rest.result(60) == []
 
 
 def test_each_increment_is_applied_once_while_nodes_are_killed(cluster):
@@ -297,7 +337,7 @@ def test_a_child_process_does_not_release_its_parents_locks(shared):
                 session.close()
                 os._exit(0 if held.lost else 1)  # pylint: disable=protected-access
             assert os.waitpid(child, 0)[1] == 0
-            assert not held.lost and session.info("fork/lock")["holders"]
+            assert not held.lost and session.info("fork/lock").holders
 
 
 def test_node_addresses_are_parsed_and_invalid_ones_are_refused(shared):
@@ -360,7 +400,7 @@ def test_a_deposed_leader_changes_nothing(shared):
         with pytest.raises(quorate.PreconditionFailed):
             db.put("fences/k", "late", fence=fence)
         wait_until(lambda: not election.is_leader)  # the session notices at its next renewal
-        with pytest.raises(quorate.LeaseLost, match="took the lock"):
+        with pytest.raises(quorate.LeaseLost, match="the lock was taken"):
             db.put("fences/k", "late", fence=election)
         for wrong in ("fences/leader", ("fences/leader",), ("fences/leader", None), 7):
             with pytest.raises(TypeError, match="fence must be"):
@@ -391,7 +431,7 @@ def test_a_lock_session_refuses_a_second_thread_while_a_lock_is_held(shared):
                 refused.set()
                 raise
 
-        with pytest.raises(RuntimeError, match="session of its own"):
+        with pytest.raises(RuntimeError, match="its own session"):
             together(2, lock)
         assert len(inside) == 1
         with session.acquire("threads/lock"):  # the other thread has released its locks
@@ -472,14 +512,14 @@ def test_the_environment_gives_defaults_and_arguments_win(directory, tmp_path, m
         monkeypatch.setenv("QUORATE_TLS_AUTHORITY", str(certs / "ca.pem"))
         with quorate.Client(timeout=60) as db, quorate.Queue("jobs", timeout=60) as jobs:
             db.put("k", "v")
-            jobs.send("one")
+            jobs.produce("one")
         assert subprocess.check_output([BINARY, "kv", "get", "k"]).strip() == b"v"
         for wrong in ({"token": "qt_wrong"}, {"user": "nobody", "password": "x"}):
             with quorate.Client(**wrong) as db, pytest.raises(quorate.Unauthenticated):
                 db.get("k")
         for name in ("NODES", "TOKEN", "TLS_AUTHORITY"):
             monkeypatch.setenv(f"QUORATE_{name}", "@wrong")
-        with quorate.Client(address, token="r" * 48, authority=str(certs / "ca.pem")) as db:
+        with quorate.Client(address, token="r" * 48, tls_authority=str(certs / "ca.pem")) as db:
             assert db.get("k").text == "v"
 
 

@@ -114,9 +114,22 @@ def test_the_web_session_example_logs_users_in(shared, monkeypatch):
         assert refused and int(refused[0].headers["retry-after"]) >= 1
 
 
+def test_the_web_order_example_never_sells_more_than_its_stock(shared, monkeypatch):
+    from fastapi import testclient as testing  # pylint: disable=import-outside-toplevel
+
+    monkeypatch.setenv("QUORATE_NODES", ",".join(nodes_of(shared)))
+    app = runpy.run_path(str(EXAMPLES / "orders.py"))["app"]
+    with quorate.Client(timeout=30) as db, testing.TestClient(app) as web:
+        db.put("stock/tea", "5")
+        with ThreadPoolExecutor(8) as threads:
+            codes = [each.status_code for each in threads.map(web.post, ["/orders/tea"] * 8)]
+        assert sorted(codes) == [200] * 5 + [409] * 3
+        assert db.queue("shipments").info().waiting == 5
+
+
 def test_the_worker_example_processes_messages_and_reports_failures(shared):
     with quorate.Queue("mails", nodes_of(shared), timeout=30) as mails:
-        number, broken = mails.send_many(["ada@example.org", "nobody"])
+        number, broken = mails.produce_many(["ada@example.org", "nobody"])
         worker = start(shared, "worker.py")
         assert {worker.stdout.readline(), worker.stdout.readline()} == {
             f"mail {number} to ada@example.org\n",
@@ -125,8 +138,8 @@ def test_the_worker_example_processes_messages_and_reports_failures(shared):
         worker.send_signal(signal.SIGTERM)
         worker.communicate(timeout=30)
         assert worker.returncode == 0
-        stats = mails.stats()
-        assert (stats["waiting"] + stats["delayed"], stats["in_flight"]) == (1, 0)
+        stats = mails.info()
+        assert (stats.waiting + stats.delayed, stats.in_flight) == (1, 0)
 
 
 def test_the_cron_example_fails_over_when_its_leader_is_killed(shared):

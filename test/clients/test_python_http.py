@@ -8,10 +8,10 @@ import pytest
 
 from locking import quorate
 
-from quorate import calls
-from quorate.calls import Lines
-from quorate.http import HEAD_BYTES_MAX, Answer, ProtocolError, Reader
-from quorate.nodes import Node, Route
+from quorate import _calls as calls
+from quorate._calls import Lines
+from quorate._http import HEAD_BYTES_MAX, Response, ProtocolError, Reader
+from quorate._nodes import Node, Route
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 RESPONSES = [
@@ -30,14 +30,14 @@ def test_a_response_is_parsed_correctly_however_its_bytes_are_split(data, status
         reader = Reader()
         pieces = [data[at : at + size] for at in range(0, len(data), size)]
         assert [reader.feed(piece) for piece in pieces] == [False] * (len(pieces) - 1) + [True]
-        assert (reader.answer.status, reader.answer.body) == (status, body)
+        assert (reader.response.status, reader.response.body) == (status, body)
 
 
 def test_header_names_are_case_insensitive():
     reader = Reader()
     reader.feed(b"HTTP/1.1 421 X\r\nQUORATE-leader: Host:8001 \r\nContent-Length: 0\r\n\r\n")
-    assert reader.answer.header("Quorate-Leader") == "Host:8001"
-    assert reader.answer.header("leader") is None
+    assert reader.response.header("Quorate-Leader") == "Host:8001"
+    assert reader.response.header("leader") is None
 
 
 @pytest.mark.parametrize(
@@ -105,9 +105,9 @@ def tries(monkeypatch, timeout, outcome_of, oversleeps=0.0):
 def full(timeout):
     """Simulates a node that takes 50 ms to reject a request."""
     if timeout < 0.05:
-        return timeout, calls.Lost(True, "no response", silent=True)
+        return timeout, calls.ConnectionLost(True, "no response", silent=True)
     error = {"code": "resource_exhausted", "message": "the queue is full", "retry": "safe"}
-    return 0.05, Answer(429, b"", json.dumps({"error": error}).encode())
+    return 0.05, Response(429, b"", json.dumps({"error": error}).encode())
 
 
 @pytest.mark.parametrize("oversleeps", [0, 0.7])

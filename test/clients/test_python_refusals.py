@@ -9,17 +9,17 @@ import asyncio
 import collections.abc
 import contextlib
 import inspect
+import datetime
 import socket
 import typing
 
 import pytest
 import redis
-import typing_extensions
 
 from cluster import STEADY, Cluster
 from locking import nodes_of, quorate
 
-from quorate import aio, calls, streams, types, work  # locking.py sets sys.path  # isort: skip
+from quorate import _calls, _types, aio, streams  # locking.py sets sys.path  # isort: skip
 
 WRONG = {
     int: [1.9, True, "1", float("nan")],
@@ -41,7 +41,7 @@ GOOD = {
     "field": "f",
     "script": "SELECT 1",
     "worker": "w",
-    "verb": "ack",
+    "numbers": [1],
     "loader": lambda: "1",
 }
 REFUSED = (TypeError, ValueError, quorate.InvalidArgument)
@@ -95,6 +95,8 @@ def opened(finish):
 
 def kind_of(hint):
     """The key of WRONG for a type hint, or None."""
+    if hint is quorate.Duration:
+        return float
     origin, inner = typing.get_origin(hint), typing.get_args(hint)
     if origin is typing.Union and inner[1:] == (type(None),):
         return kind_of(inner[0])
@@ -105,15 +107,12 @@ def kind_of(hint):
 
 def wrong_calls(function):
     """Yields each parameter, with arguments in which only that parameter is invalid."""
-    known = vars(typing_extensions)
-    hints = typing.get_type_hints(
-        function.__init__ if inspect.isclass(function) else function, localns=known
-    )
+    hints = typing.get_type_hints(function.__init__ if inspect.isclass(function) else function)
     kinds, good = {}, {}
     for name, parameter in inspect.signature(function).parameters.items():
         if parameter.kind == parameter.VAR_KEYWORD:
             for options in typing.get_args(hints[name]):
-                fields = typing.get_type_hints(options, localns=known)
+                fields = typing.get_type_hints(options)
                 kinds.update({field: kind_of(hint) for field, hint in fields.items()})
         elif parameter.kind != parameter.VAR_POSITIONAL:
             kinds[name] = kind_of(hints[name])
@@ -145,11 +144,11 @@ def accepted(function, use):
 def test_each_client_method_refuses_invalid_number_and_list_arguments(nodes, twin, opened, finish):
     db, tasks = opened(twin.Client(nodes)), opened(twin.Tasks(nodes))
     queue, session = opened(twin.Queue("q", nodes)), opened(twin.LockSession(nodes))
-    finish(queue.send_many(["1"] * 30))
+    finish(queue.produce_many(["1"] * 30))
     subjects = [
         db,
         queue,
-        finish(queue.receive())[0],
+        finish(queue.consume())[0],
         opened(twin.Cache("default", nodes)),
         tasks,
         tasks.run("r"),
@@ -160,12 +159,11 @@ def test_each_client_method_refuses_invalid_number_and_list_arguments(nodes, twi
         opened(streams.SubmittedJob("j", nodes)),
         quorate.Barrier(opened(quorate.Client(nodes)), "b", 1),
     ]
-    internal = ("linger", "forget")
     methods = [
         getattr(subject, name)
         for subject in subjects
         for name, _ in inspect.getmembers(type(subject), inspect.isfunction)
-        if not name.startswith("_") and name not in internal
+        if not name.startswith("_")
     ]
 
     def use(result):  # the plan of a run is sent with its tasks
@@ -183,16 +181,14 @@ def test_invalid_options_are_refused(nodes, twin, opened, monkeypatch):
         for value in WRONG[kind]:
             with pytest.raises(REFUSED):
                 opened(twin.LockSession(nodes, **{name: value}))
-    run = opened(quorate.Tasks(nodes)).run("needs")
-    assert (
-        accepted(quorate.command, lambda task: run.submit(quorate.command("true", **task.needs)))
-        == []
-    )
+    run = opened(quorate.Tasks(nodes)).run("options")
+    monkeypatch.setitem(GOOD, "payload", {})
+    assert accepted(quorate.Task, run.submit) == []
     for wrong in (
-        lambda: work.command("true", labels="gpu").row(),
+        lambda: quorate.command("true", labels="gpu"),
         lambda: quorate.Barrier(None, "b", 1.5),
-        lambda: types.fence_query(("lock", True)),
-        lambda: types.fence_query(("lock", 1, 0.0)),
+        lambda: _types.fence_query(("lock", True)),
+        lambda: _types.fence_query(("lock", 1, 0.0)),
     ):
         with pytest.raises(TypeError):
             wrong()
@@ -200,13 +196,14 @@ def test_invalid_options_are_refused(nodes, twin, opened, monkeypatch):
 
 def test_a_single_message_is_not_iterated_as_a_list_of_messages(nodes, twin, opened, finish):
     with pytest.raises(TypeError, match="messages must be a list"):
-        finish(opened(twin.Queue("q", nodes)).send_many({"body": "1"}))
+        finish(opened(twin.Queue("q", nodes)).produce_many({"body": "1"}))
 
 
 def test_a_short_duration_is_not_rounded_down_to_zero():
-    assert [types.duration(each) for each in (0, 0.0001, 1.001)] == ["0ms", "1ms", "1001ms"]
+    assert [_types.duration(each) for each in (0, 0.0001, 1.001)] == ["0ms", "1ms", "1001ms"]
+    assert _types.duration(datetime.timedelta(minutes=1)) == "60000ms"
     with pytest.raises(ValueError, match="negative"):
-        types.duration(-0.0001)
+        _types.duration(-0.0001)
 
 
 def test_a_missing_keyspace_raises_not_found_but_a_missing_key_does_not(
@@ -223,7 +220,7 @@ def test_a_missing_keyspace_raises_not_found_but_a_missing_key_does_not(
             cache.get,
             cache.get_item,
             cache.delete,
-            lambda key: db.expire(key, 1),
+            lambda key: db.touch(key, 1),
             lambda key: cache.get_many([key]),
         ]
 
@@ -263,13 +260,56 @@ def test_an_empty_name_is_refused(nodes, twin, opened, finish):
         finish(twin.Election(opened(twin.LockSession(nodes)), "").leader())
 
 
+def test_a_zero_or_empty_argument_does_not_turn_a_check_off_or_select_everything(
+    nodes, twin, opened, finish
+):
+    db, session = opened(twin.Client(nodes)), opened(twin.LockSession(nodes))
+    queue, cache, run = db.queue("q"), db.cache(), db.tasks().run("r")
+    job = opened(streams.SubmittedJob("j", nodes))
+    calls = [
+        lambda: twin.Client(nodes, keyspace=""),
+        lambda: twin.Client(nodes, tls_authority=""),
+        lambda: twin.LockSession(nodes, owner=""),
+        lambda: db.put("k", "v", ttl=0),
+        lambda: db.put("k", "v", if_absent=None),
+        lambda: db.put("k", "v", if_version=None),
+        lambda: db.put("k", "v", fence=("", 0)),
+        lambda: db.touch_many(["k"], None),
+        lambda: db.scan(""),
+        lambda: db.scan(start="a", end=""),
+        lambda: db.delete_prefix(""),
+        lambda: db.watch(after=""),
+        lambda: db.configure_keyspace("default", keys_max=0),
+        lambda: db.tasks(""),
+        lambda: queue.produce("m", key=""),
+        lambda: queue.produce("m", id=""),
+        lambda: queue.produce("m", ttl=0),
+        lambda: queue.consume(lease=0),
+        lambda: queue.configure(messages_max=0),
+        lambda: queue.configure(ttl=0),
+        lambda: cache.put("k", "v", ttl=0),
+        lambda: cache.configure(ttl=0),
+        lambda: session.break_lock("l", ""),
+        lambda: session.acquire_permits("l", limit=2, permits=0),
+        lambda: run.retry([]),
+        lambda: run.configure(failures_max=0),
+        lambda: quorate.command("true", time_limit=0),
+        lambda: job.submit("SELECT 1", state_of="old", savepoint=0),
+        lambda: job.delete_savepoint(0),
+    ]
+    for number, call in enumerate(calls):
+        with pytest.raises((TypeError, ValueError)):
+            finish(call())
+            pytest.fail(f"call {number} was accepted")
+
+
 def test_a_request_that_is_too_large_is_refused(nodes, twin, opened, finish):
     db, large = opened(twin.Client(nodes)), b"x" * (17 << 20)
     for write in (
         lambda: db.put("k", large),
         lambda: db.put("k", "1", if_value=large[: 1 << 20]),
         lambda: db.put("k", large[: 16 << 20]),  # the node reads this one
-        lambda: opened(twin.Queue("q", nodes)).send(large),
+        lambda: opened(twin.Queue("q", nodes)).produce(large),
     ):
         with pytest.raises(quorate.TooLarge):
             finish(write())
@@ -285,8 +325,8 @@ def test_client_and_server_have_the_same_request_size_limits(single):
             )
             return int(link.recv(12, socket.MSG_WAITALL).split()[1])
 
-    assert first_status("/v1/kv/k", calls.BODY_BYTES_MAX) == 100
-    assert first_status("/v1/kv/k", calls.BODY_BYTES_MAX + 1) == 413
+    assert first_status("/v1/kv/k", _calls.BODY_BYTES_MAX) == 100
+    assert first_status("/v1/kv/k", _calls.BODY_BYTES_MAX + 1) == 413
     # The node's limit includes the header fields.
-    assert first_status("/v1/kv/k?if_value=".ljust(calls.PATH_BYTES_MAX - 100, "x"), 1) == 100
-    assert first_status("/v1/kv/k?if_value=".ljust(calls.PATH_BYTES_MAX + 1, "x"), 1) == 431
+    assert first_status("/v1/kv/k?if_value=".ljust(_calls.PATH_BYTES_MAX - 100, "x"), 1) == 100
+    assert first_status("/v1/kv/k?if_value=".ljust(_calls.PATH_BYTES_MAX + 1, "x"), 1) == 431

@@ -18,7 +18,7 @@ from cluster import STEADY, Cluster
 from locking import nodes_of, quorate
 from waiting import wait_until
 
-from quorate import aio, calls, streams  # locking.py sets sys.path  # isort: skip
+from quorate import _calls, aio, streams  # locking.py sets sys.path  # isort: skip
 
 API = json.loads((pathlib.Path(__file__).resolve().parents[2] / "docs/openapi.json").read_text())
 ROUTES = [
@@ -95,101 +95,102 @@ def single(tmp_path_factory):
         yield made.start()
 
 
-def names(rows, field="name"):
-    return [row[field] for row in rows]
+def names(rows):
+    return [row.name for row in rows]
 
 
 def keys(db, _):
     db.put_many({"a": "1", "b": "2"})
     db.put("n", "1")
     assert db.increment("n") == 2 and db.append("n", "0") == 2 and db.set_range("n", 0, "3") == 2
-    assert db.expire("n", 60) and db.touch_many(["a", "b"], 60) == 2
+    assert db.touch("n", 60) and db.touch_many(["a", "b"], 60) == 2
     assert db.get("n").text == "30" and db.get_many(["a"])[0].text == "1"
-    assert [item.key for item in db.scan(page=2)] == [b"a", b"b", b"n"]
-    assert db.create_index("ages", "age") and names(db.indexes(), "index") == ["ages"]
-    wait_until(lambda: db.indexes()[0]["state"] == "ready")
-    assert not list(db.find("ages", above=17)) and db.drop_index("ages")
-    assert db.txn(then=[{"op": "put", "key": "t", "value": "1"}]).succeeded
+    assert [item.key for item in db.scan(page_size=2)] == [b"a", b"b", b"n"]
+    assert db.create_index("ages", "age") and names(db.indexes()) == ["ages"]
+    wait_until(lambda: db.indexes()[0].state == "ready")
+    assert not list(db.find("ages", above=17)) and db.delete_index("ages")
+    assert db.txn(then=[quorate.Op.put("t", "1")]).held
     assert db.delete("n") and db.delete_many(["a"]) == 1 and db.delete_prefix("b") == 1
-    assert db.rate_limit("r", burst=1, tokens=1, period=1).allowed and db.stats()["keys"]
+    assert db.rate_limit("r", burst=1, tokens=1, period=1).allowed and db.stats().keys
     assert next(db.watch()).kind == "ready"
 
 
 def keyspaces(db, nodes):
-    assert db.create_keyspace("orders", keys_max=1)["keys_max"] == 1
+    assert db.create_keyspace("orders", keys_max=1).keys_max == 1
     with pytest.raises(quorate.AlreadyExists):
         db.create_keyspace("orders")
     with quorate.Client(nodes, keyspace="orders", consistency="eventual") as orders:
         orders.put("a", "1")
         with pytest.raises(quorate.QuotaExceeded):
             orders.put("b", "2")
-        assert orders.configure_keyspace("orders", keys_max=None)["keys_max"] is None
+        assert orders.configure_keyspace("orders", keys_max=None).keys_max is None
         orders.put("b", "2")
-        assert orders.keyspace("orders")["keys"] == 2
+        assert orders.keyspace_info("orders").keys == 2
         assert names(orders.keyspaces()) == ["default", "orders"]
-    db.drop_keyspace("orders")
+    db.delete_keyspace("orders")
 
 
 def locks(_, nodes):
     with quorate.LockSession(nodes) as session:
         with session.acquire("l", shared=True), session.acquire_many(["m", "n"]):
             assert session.upgrade("l") == session.downgrade("l")
-            assert session.info("l")["holders"] and names(session.locks()) == ["l", "m", "n"]
+            assert session.info("l").holders and names(session.locks()) == ["l", "m", "n"]
             assert next(session.watch("l"))
         session.acquire("broken")
         assert session.break_lock("broken") == 1
 
 
-def queues(db, nodes):
-    with quorate.Queue("mails", nodes) as mails:
+def queues(db, _):
+    with db.queue("mails") as mails:
         assert mails.configure(deliveries_max=1) and len(mails.partitions()) == 1
-        mails.send_many([b"\xff", *map(str, range(150))])
-        first, second = mails.receive(2)
+        mails.produce_many([b"\xff", *map(str, range(150))])
+        first, second = mails.consume(2)
         second.extend(60)
         second.ack()
         first.nack()
         assert [(each.state, each.body) for each in mails.peek(dead=True)] == [("dead", b"\xff")]
         assert mails.purge(dead=True) == 1
-        mails.receive()[0].nack()
-        assert mails.redrive() == 1 and mails.stats()["waiting"] == 149
+        mails.consume()[0].nack()
+        assert mails.redrive() == 1 and mails.info().waiting == 149
         assert [each.text for each in mails.peek()] == [*map(str, range(2, 150)), "1"]
         assert names(db.queues("ma")) == ["mails"] and not list(db.queues("x"))
         with pytest.raises(quorate.PreconditionFailed):
-            mails.drop()
+            mails.delete()
         assert mails.purge() == 149
-        mails.drop()
+        mails.delete()
     assert not list(db.queues("mails"))
 
 
-def caches(db, nodes):
-    with quorate.Cache("users", nodes) as users:
-        assert users.configure(entries_max=100) and users.stats()["entries_max"] == 100
+def caches(db, _):
+    with db.cache("users") as users:
+        assert users.configure(entries_max=100) and users.info().settings.entries_max == 100
         assert users.cas("a", "2", users.put("a", "1")) and users.get("a") == b"2"
         assert users.cas_many({"b": ("1", 0)}) == [True] and users.put_many({"c": "1"}) == 1
         assert users.get_or_load("d", lambda: "4") == users.get_many(["d"])[b"d"] == b"4"
         assert users.delete("a") == 1 and users.invalidate("b") == 1
-        assert names(db.caches(), "region") == ["users"]
-        users.drop()
+        assert names(db.caches()) == ["users"]
+        users.delete_region()
     assert not list(db.caches())
 
 
-def runs(_, nodes):
-    with quorate.Tasks(nodes, pool="mine") as tasks:
+def runs(db, nodes):
+    with db.tasks("mine") as tasks:
         run = tasks.run("nightly", priority=1, weight=3)
         run.submit(quorate.command("true"))
         run.configure(priority=7)
         run.submit(quorate.command("true"), last=True)
-        assert (run.info()["priority"], run.info()["weight"]) == (7, 3)
+        assert (run.info().priority, run.info().weight) == (7, 3)
         assert names(tasks.runs(which="running")) == ["nightly"] and not tasks.runs("x")
-        assert run.cancel() == 2 and run.wait().outcome == "cancelled"
+        assert run.cancel_tasks([]) == 0 and run.cancel_tasks([2]) == 1
+        assert run.cancel() == 1 and run.wait().outcome == "cancelled"
         assert len(list(run.results())) == len(list(run.follow())) == 2
-        assert run.retry(1).cancel() == 1
-        run.drop()
+        assert run.retry([1]).cancel() == 1
+        run.delete()
         assert httpx.put(
             f"http://{nodes[0]}/v1/workers/w", json={"pool": "mine", "lease": "5m"}
         ).is_success
         for undo in (False, True):
-            assert tasks.drain("w", undo=undo) == 0 and tasks.workers()[0]["draining"] != undo
+            assert tasks.drain("w", undo=undo) == 0 and tasks.workers()[0].draining != undo
 
 
 def jobs(db, nodes):
@@ -197,12 +198,12 @@ def jobs(db, nodes):
     with streams.SubmittedJob("sales", nodes, pool="mine") as job:
         job.submit("SELECT 1")
         job.rescale(3)
-        assert job.status()["parallel"] == 3 and names(db.jobs("sa")) == ["sales"]
-        for refused in (job.savepoint, job.drop):
+        assert job.status().parallel == 3 and names(db.jobs("sa")) == ["sales"]
+        for refused in (job.savepoint, job.delete):
             with pytest.raises(quorate.PreconditionFailed):
                 refused()
         job.cancel()
-        job.drop()
+        job.delete()
     assert not db.jobs()
 
 
@@ -217,13 +218,13 @@ def route_of(method, target):
 
 
 def test_the_client_covers_every_route_that_is_not_explicitly_exempt(single, monkeypatch):
-    sent, request = [], calls.Settings.request
+    sent, request = [], _calls.Settings.request
 
     def note(settings, call, node):
         sent.append((call.method, call.path))
         return request(settings, call, node)
 
-    monkeypatch.setattr(calls.Settings, "request", note)
+    monkeypatch.setattr(_calls.Settings, "request", note)
     with quorate.Client(nodes_of(single), timeout=30) as db:
         for scene in (keys, keyspaces, locks, queues, caches, runs, jobs):
             scene(db, nodes_of(single))
@@ -253,6 +254,13 @@ def test_the_python_client_returns_the_elements_of_each_redis_collection_type(si
         assert db.delete_many(item.key for item in db.scan()) == 6
 
 
+def test_a_key_can_be_loaded_again_immediately_after_its_loader_has_failed(single):
+    with quorate.Cache("default", nodes_of(single)) as cache:
+        for _ in range(2):
+            with pytest.raises(ZeroDivisionError):
+                cache.get_or_load("failed", lambda: 1 / 0, lease=3600)
+
+
 def test_multi_key_writes_with_a_stale_fencing_token_are_refused(single):
     with quorate.Client(nodes_of(single)) as db, quorate.LockSession(nodes_of(single)) as session:
         with session.acquire("fence") as held:
@@ -274,10 +282,10 @@ def test_the_async_client_paginates_across_partitions(single):
         async with aio.Client(nodes_of(single)) as db, aio.Queue("wide", nodes_of(single)) as wide:
             await wide.configure(partitions=3)
             for number in range(120):
-                await wide.send(str(number), key=str(number))
+                await wide.produce(str(number), key=str(number))
             assert sorted([int(each.text) async for each in wide.peek()]) == list(range(120))
-            assert [row["name"] async for row in db.queues("wi")] == ["wide"]
+            assert [row.name async for row in db.queues("wi")] == ["wide"]
             assert await wide.purge() == 120
-            await wide.drop()
+            await wide.delete()
 
     asyncio.run(asyncio.wait_for(work(), 120))

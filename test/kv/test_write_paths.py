@@ -106,7 +106,7 @@ WRITES = {
         ("POST", "/KEY/touch?ttl=1ms", None),
         {"op": "touch", "ttl": "1ms"},
         ["touch", "KEY", "--ttl", "1ms"],
-        ("expire", "KEY", 0.001),
+        ("touch", "KEY", 0.001),
     ),
     "touch_many": Write(
         OLD,
@@ -253,13 +253,20 @@ class Space:
         self.cli(["txn", json.dumps({"then": operations})])
 
     def python_txn(self, *operations):
-        self.python(("txn", [], operations))
+        self.python(("txn", [], [python_op(**operation) for operation in operations]))
 
     def send(self, write, field, interface, key):
         words = getattr(write, field)
         if field == "operation":
             words = {**words, "key": key}
         getattr(self, interface)(json.loads(json.dumps(words).replace("KEY", key)))
+
+
+def python_op(op, key, persist=False, ttl=None, **fields):
+    """Converts an operation from the format of the HTTP API."""
+    if ttl is not None:
+        fields["ttl"] = int(ttl.removesuffix("ms")) / 1000
+    return getattr(quorate.Op, "persist" if persist else op)(key, **fields)
 
 
 def ask(link, *words):
@@ -365,7 +372,7 @@ def test_every_kind_of_write_updates_caches_watches_indexes_and_stats(
     space, key, write, field, interface
 ):
     space.db.put(key, write.before, ttl=3600)
-    bytes_before = space.db.stats()["bytes"]
+    bytes_before = space.db.stats().bytes
     with contextlib.ExitStack() as stack:
         caches = [
             stack.enter_context(quorate.Cache(space.name, [node], timeout=30))
@@ -392,7 +399,7 @@ def test_every_kind_of_write_updates_caches_watches_indexes_and_stats(
         assert [cache.get(key) for cache in caches] == [after] * len(caches)
     assert indexed_number(space, key) == {OLD: 1, NEW: 2}.get((write.after or "").strip())
     growth = size_of(key, write.after) - size_of(key, write.before)
-    assert space.db.stats()["bytes"] == bytes_before + growth
+    assert space.db.stats().bytes == bytes_before + growth
 
 
 @cases("put", "put_many", "increment", "append", "set_range")

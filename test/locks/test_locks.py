@@ -74,7 +74,7 @@ def refused_by_python(db, late, reason):
         lambda: db.delete(KEY, fence=late),
         lambda: db.increment(KEY, fence=late),
         lambda: db.append(KEY, "x", fence=late),
-        lambda: db.txn(then=[{"op": "delete", "key": KEY}], fence=late),
+        lambda: db.txn(then=[quorate.Op.delete(KEY)], fence=late),
     )
     for change in changes:
         with pytest.raises(quorate.PreconditionFailed, match=reason):
@@ -112,7 +112,7 @@ def test_every_protocol_refuses_a_write_with_a_stale_fencing_token(shared):
             late = held.fence
             db.put(KEY, "first", fence=held)
         with second.acquire("fenced/all") as held:
-            assert db.txn(then=[{"op": "get", "key": KEY}], fence=held).succeeded
+            assert db.txn(then=[quorate.Op.get(KEY)], fence=held).held
             reason = f"the token {late[1]} of the lock '{late[0]}' is older than {held.token}"
             refused_by_python(db, late, reason)
             refused_by_redis(node, late, reason)
@@ -240,14 +240,15 @@ def test_an_acquire_repeated_at_another_node_replaces_the_waiting_request(shared
 
 
 def test_a_release_that_is_refused_as_overloaded_is_sent_again(shared, monkeypatch):
-    ask, refusals = quorate.transport.Transport.ask, [quorate.ResourceExhausted("overloaded")] * 2
+    transport = quorate._async_transport.Transport
+    send, refusals = transport.send, [quorate.ResourceExhausted("overloaded")] * 2
 
-    def refusing(transport, call, *more, **options):
+    async def refusing(self, call, *more):
         if refusals and "/release" in call.path:
             raise refusals.pop()
-        return ask(transport, call, *more, **options)
+        return await send(self, call, *more)
 
-    monkeypatch.setattr(quorate.transport.Transport, "ask", refusing)
+    monkeypatch.setattr(transport, "send", refusing)
     with session(shared) as first, session(shared) as second:
         first.acquire("overloaded").release()
         second.acquire("overloaded", wait=SOON).release()
@@ -403,14 +404,14 @@ def test_the_python_client_acquires_and_releases_locks(shared):
         with a.acquire("py/x") as held:
             assert held.token > 0 and not held.lost
             held.check()
-            with pytest.raises(quorate.TimedOut):
+            with pytest.raises(quorate.LockBusy):
                 b.acquire("py/x", wait=0)
             begun = time.monotonic()
-            with pytest.raises(quorate.TimedOut):
+            with pytest.raises(quorate.LockBusy):
                 b.acquire("py/x", wait=0.5)
             assert 0.4 < time.monotonic() - begun < SOON
             with a.acquire("py/x"):
-                assert a.info("py/x")["holders"][0]["count"] == 2
+                assert a.info("py/x").holders[0].count == 2
         assert held.lost
         with pytest.raises(quorate.LeaseLost, match="released the lock"):
             held.check()
@@ -418,12 +419,12 @@ def test_the_python_client_acquires_and_releases_locks(shared):
             assert later.token > held.token
         rw = quorate.ReadWriteLock(a, "py/rw"), quorate.ReadWriteLock(b, "py/rw")
         with rw[0].read(), rw[1].read():
-            with pytest.raises(quorate.TimedOut):
+            with pytest.raises(quorate.LockBusy):
                 b.upgrade("py/rw", wait=0)
         with a.acquire_many(["py/1", "py/2"], shared=["py/3"]):
             with b.acquire("py/3", shared=True, wait=0):
                 pass
-            with pytest.raises(quorate.TimedOut):
+            with pytest.raises(quorate.LockBusy):
                 b.acquire_many(["py/2", "py/4"], wait=0)
         with a.acquire("py/d"):
             a.downgrade("py/d")
@@ -436,11 +437,12 @@ def test_the_owner_of_a_force_released_lock_is_notified_and_keeps_its_other_lock
         broken, kept = a.acquire_many(["py/b1", "py/b2"]), a.acquire("py/b3")
         assert quorate_lock(shared, "break", "py/b2").returncode == 0
         assert told.wait(SOON) and broken.lost and not kept.lost and not a.lost
-        with pytest.raises(quorate.LeaseLost, match="somebody took the lock"):
+        with pytest.raises(quorate.LeaseLost, match="the lock was taken"):
             broken.check()
         with a.acquire("py/b2"):
-            broken.release()
-            assert a.info("py/b2")["holders"], "what was taken anew is not given back with it"
+            with pytest.raises(quorate.LeaseLost):
+                broken.release()
+            assert a.info("py/b2").holders, "what was taken anew is not given back with it"
         with pytest.raises(quorate.NotFound):
             a.info("py/b1")
 
@@ -451,8 +453,9 @@ def test_a_stale_handle_does_not_release_a_lock_that_was_acquired_again(shared):
         b.break_lock("py/anew")
         with a.acquire("py/anew"):
             assert old.lost
-            old.release()
-            with pytest.raises(quorate.TimedOut):
+            with pytest.raises(quorate.LeaseLost):
+                old.release()
+            with pytest.raises(quorate.LockBusy):
                 b.acquire("py/anew", wait=0)
 
 
@@ -464,8 +467,9 @@ def test_a_joined_session_does_not_release_a_lock_reacquired_after_a_forced_rele
             other.break_lock("py/joined")
             assert told.wait(SOON)
             a.acquire("py/joined")
-            old.release()
-        with pytest.raises(quorate.TimedOut):
+            with pytest.raises(quorate.LeaseLost):
+                old.release()
+        with pytest.raises(quorate.LockBusy):
             other.acquire("py/joined", wait=0)
 
 
@@ -473,11 +477,12 @@ def test_releasing_several_locks_releases_those_that_are_still_held(shared):
     with session(shared, lease=60) as a, session(shared) as b:
         several = a.acquire_many(["py/s1", "py/s2"])
         b.break_lock("py/s1")
-        with pytest.raises(quorate.NotFound):
+        with pytest.raises(quorate.LeaseLost):
             several.release()
         b.acquire("py/s2", wait=0).release()
 
 
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
 def test_a_failing_on_lost_callback_does_not_affect_other_locks(shared):
     told = threading.Event()
 
@@ -508,14 +513,14 @@ def test_locks_of_other_owners_can_be_inspected_and_force_released(shared):
     with session(shared) as a, session(shared) as b:
         b.acquire_many(["see/x"], shared=[b"see/\xff"])
         listed = list(a.locks("see/"))
-        assert [lock["mode"] for lock in listed] == ["exclusive", "shared"]
+        assert [lock.mode for lock in listed] == ["exclusive", "shared"]
         shared.wait_caught_up()  # a watch sees only what its node has applied
         events = a.watch("see/")
         told = [next(events) for _ in range(3)]
-        assert [event["type"] for event in told] == ["lock", "lock", "ready"]
+        assert [event.kind for event in told] == ["lock", "lock", "ready"]
         assert a.break_lock("see/x", "nobody") == 0 and a.break_lock("see/x") == 1
         gone = next(events)
-        assert (gone["type"], gone["name"]) == ("free", "see/x")
+        assert (gone.kind, gone.name) == ("free", "see/x")
         events.close()
         with pytest.raises(quorate.NotFound):
             a.info("see/x")
@@ -548,8 +553,8 @@ def test_an_owner_name_that_is_in_use_is_refused_unless_the_session_joins_it(sha
         with session(shared, owner="py/worker", lease=1, join=True) as b:
             assert b.acquire("py/mine").token == held.token
             b.acquire("py/more")
-        (holder,) = a.info("py/mine")["holders"]
-        assert holder["count"] == 1, "who joined has given back its own"
+        (holder,) = a.info("py/mine").holders
+        assert holder.count == 1, "who joined has given back its own"
         with pytest.raises(quorate.NotFound):
             a.info("py/more")
         assert a.acquire("py/more").token and not held.lost
@@ -565,6 +570,7 @@ with quorate.LockSession(sys.argv[2], lease=600) as session, session.acquire("py
     print(held.lost, flush=True)
     sys.stdin.readline()
     print(held.lost, flush=True)
+print("the block has ended without an error")
 """
 
 
@@ -576,24 +582,27 @@ def test_a_client_suspended_for_longer_than_its_lease_loses_its_locks(shared, tm
         env=asleep.environment,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
         text=True,
     )
     assert sleeper.stdout.readline() == "False\n"
     machine.sleep(601)
-    assert sleeper.communicate("\n", timeout=60)[0] == "True\n"
+    output, errors = sleeper.communicate("\n", timeout=60)
+    assert output == "True\n" and "LeaseLost" in errors
 
 
 def test_the_python_lock_recipes_work(shared):
     with session(shared) as a, session(shared) as b:
         slots = [quorate.Semaphore(s, "py/slots", 3) for s in (a, b)]
         with slots[0].acquire(2):
-            with pytest.raises(quorate.TimedOut):
+            with pytest.raises(quorate.LockBusy):
                 slots[1].acquire(2, wait=0)
             slots[1].acquire(1, wait=0).release()
         elections = [quorate.Election(s, "py/leader") for s in (a, b)]
         assert elections[0].leader() is None
         term = elections[0].campaign()
-        assert elections[0].is_leader and elections[1].leader() == (a.owner, term)
+        leader = elections[1].leader()
+        assert elections[0].is_leader and (leader.owner, leader.token) == (a.owner, term)
         terms = []
         waiter = threading.Thread(target=lambda: terms.append(elections[1].campaign()))
         waiter.start()

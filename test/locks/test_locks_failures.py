@@ -305,7 +305,7 @@ def test_a_client_that_waits_at_a_paused_node_still_gets_its_grant(cluster, kind
 
         waiter = threading.Thread(target=wait_by_python if kind == "python" else wait_by_command)
         waiter.start()
-        cluster.wait(lambda: "" if holder.info("still")["waiter_count"] == 1 else "nobody waits")
+        cluster.wait(lambda: "" if holder.info("still").waiter_count == 1 else "nobody waits")
         still.pause()
         try:
             token = held.token
@@ -331,7 +331,7 @@ def test_a_wait_survives_the_failure_of_one_node_after_another(cluster):
         waits = threading.Thread(target=lambda: got.append(waiter.acquire("long", wait=300).token))
         waits.start()
         for node in (first, second, first):
-            cluster.wait(lambda: "" if holder.info("long")["waiter_count"] == 1 else "-")
+            cluster.wait(lambda: "" if holder.info("long").waiter_count == 1 else "-")
             node.kill()
             time.sleep(timeout)
             node.start()
@@ -418,7 +418,7 @@ def test_an_interrupted_waiter_is_not_granted_the_lock(cluster):
             signal.setitimer(signal.ITIMER_REAL, 1.0)
             with pytest.raises(Interrupted):
                 waiter.acquire("left")
-            cluster.wait(lambda: "" if holder.info("left")["waiter_count"] == 0 else "it waits on")
+            cluster.wait(lambda: "" if holder.info("left").waiter_count == 0 else "it waits on")
             held.release()
             with holder.acquire("left", wait=20), waiter.acquire("another", wait=20):
                 pass
@@ -511,7 +511,7 @@ def test_a_waiting_command_does_not_run_after_its_lease_has_expired(cluster):
             stderr=subprocess.PIPE,
             text=True,
         )
-        cluster.wait(lambda: "" if holder.info("gone")["waiter_count"] == 1 else "nobody waits")
+        cluster.wait(lambda: "" if holder.info("gone").waiter_count == 1 else "nobody waits")
         for node in cluster.nodes.values():
             node.kill()
         said, errors = process.communicate(timeout=60)

@@ -32,7 +32,7 @@ def end_of(process, within=60):
 
 
 def wait_for_waiter(cluster, session, name):
-    cluster.wait(lambda: "" if session.info(name)["waiter_count"] == 1 else "nobody waits")
+    cluster.wait(lambda: "" if session.info(name).waiter_count == 1 else "nobody waits")
 
 
 @pytest.mark.parametrize("verb", ["acquire", "upgrade"])
@@ -99,7 +99,7 @@ def test_sigterm_during_an_acquire_releases_the_lock_that_was_just_granted(clust
         assert was_quick
         with pytest.raises(quorate.NotFound):
             outer.info(f"inner{turn}")
-        assert outer.info("kept")["holders"]
+        assert outer.info("kept").holders
 
 
 def test_permits_are_released_once_even_if_idempotency_keys_expire(cluster):
@@ -110,7 +110,7 @@ def test_permits_are_released_once_even_if_idempotency_keys_expire(cluster):
         permits = [session.acquire_permits("pool", limit=9) for _ in range(9)]
         for left in reversed(range(9)):
             permits.pop().release()
-            assert session.acquire("other", wait=30).release() is None, "nothing is owed any more"
-            used = session.info("pool")["used"] if left else 0
+            assert session.acquire("other", wait=30).release() is None, "no release is pending"
+            used = session.info("pool").used if left else 0
             assert used == left
         assert proxy.refused > 3

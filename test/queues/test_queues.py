@@ -18,7 +18,7 @@ from cluster import BINARY, STEADY, Cluster
 from locking import PACKAGE, nodes_of, quorate
 from waiting import wait_for_blocked_clients
 
-from quorate import aio, calls  # locking.py sets sys.path
+from quorate import _calls, aio  # locking.py sets sys.path
 
 
 @pytest.fixture(scope="module")
@@ -56,13 +56,13 @@ def test_a_stock_redis_client_sends_and_consumes(shared):
 @pytest.fixture
 def requests(monkeypatch):
     """The last word of the path, and the port, of each request that a Python client sends."""
-    sent, request = [], calls.Settings.request
+    sent, request = [], _calls.Settings.request
 
     def note(settings, call, node):
         sent.append((call.path.rpartition("/")[2], node.port))
         return request(settings, call, node)
 
-    monkeypatch.setattr(calls.Settings, "request", note)
+    monkeypatch.setattr(_calls.Settings, "request", note)
     return sent
 
 
@@ -70,32 +70,32 @@ def requests(monkeypatch):
 def test_a_consume_acknowledges_once_and_then_waits(shared, partitions):
     with queue_of(shared, f"next{partitions}") as jobs:
         jobs.configure(partitions=partitions)
-        jobs.send("first")
-        first = jobs.receive(wait=20)
-        jobs.send("second", delay=0.2)
+        jobs.produce("first")
+        first = jobs.consume(wait=20)
+        jobs.produce("second", delay=0.2)
         client = shared.running()[0].client(30)
         path, receipts = f"/v1/queues/next{partitions}/consume", [first[0].receipt]
         body = client.post(path, {"wait": "20s", "ack": receipts}).json()
         assert body["messages"][0]["body"] == "second" and "stale" not in body
         assert client.post(path, {"wait": "1h", "ack": receipts}).json()["stale"] == receipts
         client.close()
-        jobs.send("third", delay=0.2)
-        third = jobs.receive(wait=20, ack=first)
-        assert third[0].text == "third" and not jobs.receive(ack=third)
-        assert jobs.stats()["acknowledged"] == 2
+        jobs.produce("third", delay=0.2)
+        third = jobs.consume(wait=20, ack=first)
+        assert third[0].text == "third" and not jobs.consume(ack=third)
+        assert jobs.info().acknowledged == 2
 
 
 def test_threads_share_requests_and_each_gets_its_own_result(shared, requests):
     with queue_of(shared, "threads") as jobs, concurrent.futures.ThreadPoolExecutor(20) as pool:
         bodies = [str(number) for number in range(200)]
-        sent = dict(zip(pool.map(jobs.send, bodies), bodies))
-        messages = jobs.receive(1000)
+        sent = dict(zip(pool.map(jobs.produce, bodies), bodies))
+        messages = jobs.consume(1000)
         assert len(sent) == 200 and {each.id: each.text for each in messages} == sent
         list(pool.map(quorate.Message.ack, messages))
-        assert len(requests) < 300 and jobs.stats()["acknowledged"] == 200
-        mixed = [pool.submit(jobs.send, "x", priority=number) for number in range(20)]
+        assert len(requests) < 300 and jobs.info().acknowledged == 200
+        mixed = [pool.submit(jobs.produce, "x", priority=number) for number in range(20)]
         assert [each.exception() is None for each in mixed] == [True] * 10 + [False] * 10
-        assert jobs.stats()["waiting"] == 10
+        assert jobs.info().waiting == 10
 
 
 def test_a_failed_or_cancelled_call_does_not_affect_its_batch(shared, requests):
@@ -104,28 +104,28 @@ def test_a_failed_or_cancelled_call_does_not_affect_its_batch(shared, requests):
 
     async def work():
         async with aio.Queue("tasks", nodes_of(shared), timeout=30) as jobs:
-            sends = [asyncio.create_task(jobs.send(body)) for body in "abc"]
+            sends = [asyncio.create_task(jobs.produce(body)) for body in "abc"]
             await asyncio.sleep(0)
             sends[0].cancel()
             assert await asyncio.gather(*sends[1:]) == [2, 3] and len(requests) == 1
-            assert await outcomes(jobs.send("d"), jobs.send("x", priority=10)) == [
+            assert await outcomes(jobs.produce("d"), jobs.produce("x", priority=10)) == [
                 int,
                 quorate.InvalidArgument,
             ]
-            one, two, *_ = [each.receipt for each in await jobs.receive(10)]
+            one, two, *_ = [each.receipt for each in await jobs.consume(10)]
             assert await outcomes(jobs.ack(one), jobs.ack(one), jobs.ack(one, two)) == [
                 list,
                 quorate.LeaseLost,
                 list,
             ]
             await jobs.configure(messages_max=3)
-            sends = [asyncio.create_task(jobs.send(body)) for body in "ef"]
+            sends = [asyncio.create_task(jobs.produce(body)) for body in "ef"]
             assert await next(asyncio.as_completed(sends)) == 5
             await jobs.purge()
             assert sorted(await asyncio.gather(*sends)) == [5, 6]
             await jobs.purge()
             requests.clear()
-            await asyncio.gather(jobs.send("g", key="1"), jobs.send("h", id="2"))
+            await asyncio.gather(jobs.produce("g", key="1"), jobs.produce("h", id="2"))
             assert [path for path, _ in requests].count("produce") == 2
 
     asyncio.run(work())
@@ -133,11 +133,11 @@ def test_a_failed_or_cancelled_call_does_not_affect_its_batch(shared, requests):
 
 def test_the_python_client_moves_to_the_leader_of_its_queue(shared, requests):
     with queue_of(shared, "led") as jobs:
-        jobs.send("x")
-        port = shared.nodes[jobs.partitions()[0]["node"]].http
+        jobs.produce("x")
+        port = shared.nodes[jobs.partitions()[0].node].http
     nodes = sorted(nodes_of(shared), key=lambda node: node.endswith(f":{port}"))
     with quorate.Queue("led", nodes, timeout=30) as jobs:
-        assert any(jobs.send("x") and requests[-1] == ("produce", port) for _ in range(500))
+        assert any(jobs.produce("x") and requests[-1] == ("produce", port) for _ in range(500))
 
 
 def test_the_slot_map_of_queues_names_their_leaders(shared):
@@ -153,14 +153,14 @@ def test_the_slot_map_of_queues_names_their_leaders(shared):
             for first, last, leader, *_ in client.execute_command("KV.SLOTS", "QUEUES")
             if first <= slot <= last
         ]
-        return None if ports == [shared.nodes[jobs.partitions()[0]["node"]].resp] else str(ports)
+        return None if ports == [shared.nodes[jobs.partitions()[0].node].resp] else str(ports)
 
     with client:
         client.execute_command("KV.USE", "single")
         assert len(client.execute_command("KV.SLOTS")) == 1
         for name in (f"mapped-{number}" for number in range(10)):
             with queue_of(shared, name) as jobs:
-                jobs.send("x")
+                jobs.produce("x")
                 shared.wait(lambda: complaint(jobs, redis.crc.key_slot(name.encode())))
         with pytest.raises(redis.ResponseError, match="syntax error"):
             client.execute_command("KV.SLOTS", "KEYS")
@@ -192,23 +192,23 @@ def test_a_blocking_consume_waits_for_its_whole_timeout(shared):
 def test_the_python_client_supports_every_queue_operation(shared):
     with queue_of(shared, "by/python") as jobs:
         with pytest.raises(quorate.NotFound):
-            jobs.stats()
-        assert jobs.receive() == []
-        assert jobs.send("ä", key="k", headers={"a": "b"}, priority=3, id="7") == 1
-        assert jobs.send("again", id="7") == 1
-        assert jobs.send_many([b"\xff", {"body": "later", "delay": 600}]) == [2, 3]
-        first, second = jobs.receive(9)
+            jobs.info()
+        assert jobs.consume() == []
+        assert jobs.produce("ä", key="k", headers={"a": "b"}, priority=3, id="7") == 1
+        assert jobs.produce("again", id="7") == 1
+        assert jobs.produce_many([b"\xff", {"body": "later", "delay": 600}]) == [2, 3]
+        first, second = jobs.consume(9)
         assert (first.text, first.key, first.headers, first.priority) == ("ä", b"k", {"a": "b"}, 3)
         assert second.body == b"\xff"
         first.nack()
-        (again,) = jobs.receive(9)
+        (again,) = jobs.consume(9)
         assert (again.id, again.deliveries) == (first.id, 2)
         with pytest.raises(quorate.LeaseLost):
             first.ack()
         again.extend(60)
         assert jobs.ack(again.receipt, first.receipt) == [first.receipt]
         second.ack()
-        assert jobs.stats()["delayed"] == 1
+        assert jobs.info().delayed == 1
 
 
 def test_the_python_client_splits_a_queue_and_sees_its_partitions(shared):
@@ -219,13 +219,13 @@ def test_the_python_client_splits_a_queue_and_sees_its_partitions(shared):
             jobs.configure(partitions=3)
         with pytest.raises(TypeError):
             jobs.configure(parts=3)
-        jobs.send_many([{"body": str(key), "key": str(key)} for key in range(20)])
+        jobs.produce_many([{"body": str(key), "key": str(key)} for key in range(20)])
         parts = jobs.partitions()
-        assert len({part["group"] for part in parts}) == 2
-        assert [part["waiting"] > 0 for part in parts] == [True, True]
-        assert jobs.stats()["settings"]["lease_ms"] == 60_000
+        assert len({part.group for part in parts}) == 2
+        assert [part.waiting > 0 for part in parts] == [True, True]
+        assert jobs.info().settings.lease == 60
         taken = []
-        while messages := jobs.receive(50):
+        while messages := jobs.consume(50):
             taken += [message.text for message in messages]
             jobs.ack(*(message.receipt for message in messages))
         assert sorted(map(int, taken)) == list(range(20))
@@ -237,14 +237,14 @@ def test_a_consumer_waiting_at_any_node_gets_a_message_at_once(shared, timed):
 
         def consume():
             with quorate.Queue("waited", [f"127.0.0.1:{node.http}"], timeout=30) as queue:
-                got.extend(queue.receive(wait=60))
+                got.extend(queue.consume(wait=60))
 
         waiter = threading.Thread(target=consume)
         waiter.start()
         wait_for_blocked_clients([node], 1)
         with queue_of(shared, "waited") as queue:
             sent = time.monotonic()
-            queue.send(str(number))
+            queue.produce(str(number))
         waiter.join(60)
         assert [message.text for message in got] == [str(number)]
         assert time.monotonic() - sent < (10 if timed else 50), "it was not notified"
@@ -288,7 +288,7 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
     assert "remove it first" in run("configure", "parts", "--partitions", "2").stderr
     keys, each = 12, 5
     with queue_of(shared, "parts") as queue:
-        ids = queue.send_many(
+        ids = queue.produce_many(
             [
                 {"body": f"{key} {number}", "key": f"k{key}"}
                 for number in range(each)
@@ -297,15 +297,15 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
         )
         assert len(set(ids)) == keys * each, "numbers are unique in the whole queue"
         said = json.loads(run("partitions", "parts", "--json").stdout)["partitions"]
-        assert len({part["group"] for part in said}) == 3
-        assert sum(part["waiting"] for part in said) == keys * each
-        assert min(part["waiting"] for part in said) > 0
+        assert len({part.group for part in said}) == 3
+        assert sum(part.waiting for part in said) == keys * each
+        assert min(part.waiting for part in said) > 0
         assert run("partitions", "parts").stdout.startswith("PARTITION")
-        assert queue.stats()["waiting"] == keys * each
+        assert queue.info().waiting == keys * each
         peeked = run("peek", "parts", "--limit", "100").stdout
         assert len(peeked.splitlines()) == 1 + keys * each, "a heading, and all messages"
         seen = {key: [] for key in range(keys)}
-        while messages := queue.receive(7):
+        while messages := queue.consume(7):
             for message in messages:
                 key, number = message.text.split()
                 seen[int(key)].append(int(number))
@@ -313,7 +313,7 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
         assert all(numbers == list(range(each)) for numbers in seen.values()), seen
         # A waiting consumer is woken by a message in any partition.
         got = []
-        waiter = threading.Thread(target=lambda: got.extend(queue.receive(wait=60)))
+        waiter = threading.Thread(target=lambda: got.extend(queue.consume(wait=60)))
         waiter.start()
         wait_for_blocked_clients(shared.nodes.values(), 1)
         with queue_of(shared, "parts") as other:
@@ -321,7 +321,7 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
         waiter.join(60)
         assert [message.text for message in got] == ["late"]
         assert run("delete", "parts").returncode == 1, "it has a message"
-        assert queue.stats()["in_flight"] == 1
+        assert queue.info().in_flight == 1
         got[0].ack()
     assert run("delete", "parts").stdout == "removed\n"
     assert run("info", "parts").returncode == 1
@@ -350,7 +350,7 @@ class Load:
                 count = 0
                 while not self._stop.is_set():
                     body = f"{number}:{count}"
-                    queue.send(body, key=str(number), id=body)
+                    queue.produce(body, key=str(number), id=body)
                     self.sent.add(body)
                     count += 1
         except quorate.Error as error:
@@ -360,7 +360,7 @@ class Load:
         try:
             with queue_of(self._cluster, "load", timeout=120) as queue:
                 while not (self._stop.is_set() and len(self.done) >= len(self.sent)):
-                    for message in queue.receive(8, wait=1, lease=5):
+                    for message in queue.consume(8, wait=1, lease=5):
                         self._take(message)
         except quorate.Error as error:
             self.failures.append(f"consumer: {error!r}")
@@ -389,7 +389,7 @@ class Load:
 
 def test_no_message_is_lost_or_reordered_while_leaders_are_killed(cluster, rounds):
     with queue_of(cluster, "load", timeout=60) as queue:
-        queue.send("0:0", key="0", id="0:0")
+        queue.produce("0:0", key="0", id="0:0")
         group = int(
             cluster.running()[0]
             .client(10)
@@ -411,18 +411,18 @@ def test_no_message_is_lost_or_reordered_while_leaders_are_killed(cluster, round
 
 def test_messages_survive_a_kill_of_all_nodes(cluster):
     with queue_of(cluster, "kept", timeout=60) as queue:
-        queue.send_many([str(number) for number in range(500)])
-        held = queue.receive(10, lease=600)
+        queue.produce_many([str(number) for number in range(500)])
+        held = queue.consume(10, lease=600)
         queue.ack(*[message.receipt for message in held[:5]])
         for node in list(cluster.running()):
             node.kill()
         for node in cluster.nodes.values():
             node.start()
         cluster.wait_healthy()
-        rest = queue.receive(1000)
+        rest = queue.consume(1000)
         assert [message.text for message in rest] == [str(number) for number in range(10, 500)]
         held[5].ack()
-        assert queue.stats()["in_flight"] == 494
+        assert queue.info().in_flight == 494
 
 
 def test_a_long_queue_spills_to_disk_and_survives_a_kill(tmp_path):
@@ -431,14 +431,14 @@ def test_a_long_queue_spills_to_disk_and_survives_a_kill(tmp_path):
         node = cluster.start().running()[0]
         with queue_of(cluster, "long", timeout=60) as queue:
             for first in range(0, total, 500):
-                queue.send_many([f"{number} {filler}" for number in range(first, first + 500)])
+                queue.produce_many([f"{number} {filler}" for number in range(first, first + 500)])
             assert list((node.data / "spill").iterdir())
-            held = queue.receive(5, lease=600)
+            held = queue.consume(5, lease=600)
             node.kill()
             node.start()
             cluster.wait_healthy()
             seen = 5
-            while messages := queue.receive(500):
+            while messages := queue.consume(500):
                 for message in messages:
                     assert message.text == f"{seen} {filler}"
                     seen += 1
@@ -460,7 +460,7 @@ with quorate.LockSession(sys.argv[2], lease=2, timeout=60) as session:
     held = session.acquire("worker")
     fence = held.fence  # a name and a number: nothing here looks at the clock
     with quorate.Queue("guarded", sys.argv[2], timeout=60) as queue:
-        message, = queue.receive(wait=30, lease=600, fence=fence)
+        message, = queue.consume(wait=30, lease=600, fence=fence)
         print(held.token, flush=True)
         while not pathlib.Path(sys.argv[3]).exists():
             time.sleep(0.02)
@@ -479,8 +479,8 @@ def test_an_acknowledgement_with_a_stale_fencing_token_is_refused(cluster, tmp_p
     script.write_text(SLEEPER)
     nodes = ",".join(nodes_of(cluster))
     with queue_of(cluster, "guarded", timeout=60) as queue:
-        queue.send("first")
-        queue.send("second")
+        queue.produce("first")
+        queue.produce("second")
         sleeper = subprocess.Popen(
             [sys.executable, str(script), PACKAGE, nodes, str(awake)],
             stdout=subprocess.PIPE,
@@ -493,7 +493,7 @@ def test_an_acknowledgement_with_a_stale_fencing_token_is_refused(cluster, tmp_p
             session.acquire("worker", wait=120) as held,
         ):
             assert held.token > first
-            (message,) = queue.receive(fence=held)
+            (message,) = queue.consume(fence=held)
             assert message.text == "second"
             awake.touch()
             os.kill(sleeper.pid, signal.SIGCONT)
@@ -502,7 +502,7 @@ def test_an_acknowledgement_with_a_stale_fencing_token_is_refused(cluster, tmp_p
         for line in said.splitlines():
             assert f"token {first} " in line and f"older than {held.token}" in line, said
         assert len(said.splitlines()) == 2, said
-        assert queue.stats()["in_flight"] == 1, "the first is still there, and comes again"
+        assert queue.info().in_flight == 1, "the first is still there, and comes again"
 
 
 def test_error_responses_have_their_codes(shared):

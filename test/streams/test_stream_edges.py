@@ -500,7 +500,7 @@ def test_a_job_can_read_message_metadata_and_look_up_keys(tmp_path, fleet):
     with Client(node) as keys, Queue("asks", node) as asks:
         for n, (key, name) in enumerate([("7", "first"), ("7", "second"), ("8", None)]):
             keys.put("user:7", json.dumps({"name": name or "third"}))
-            asks.send(json.dumps({"n": n}), key=key, headers={"via": "é"})
+            asks.produce(json.dumps({"n": n}), key=key, headers={"via": "é"})
             row = wait_until(lambda: written()[n])
             assert abs(row.pop("sent") - time.time()) < 300
             assert row == {"k": key, "via": "é", "name": name}

@@ -274,8 +274,8 @@ def send_and_check(client, job, model, chance, turn):
 
     def has_right_rows():
         status = job.status()
-        assert status["state"] != "failed", status["error"]
-        return status["rows"] == 24 * (turn + 1) and current_rows(
+        assert status.state != "failed", status.error
+        return status.rows == 24 * (turn + 1) and current_rows(
             client, job.name
         ) == collections.Counter(model.output)
 

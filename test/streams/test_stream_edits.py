@@ -13,7 +13,7 @@ import pytest
 
 from checksum import crc32c
 from quorate import streams
-from quorate.shipping import source_of
+from quorate._shipping import source_of
 from stream_cluster import Workers, quorate, status
 from stream_edits import EDITS, edited_job, expected_rows
 from stream_engine import ENGINE, NEEDS_ENGINE, TESTDATA, ROOT
@@ -83,12 +83,12 @@ def test_everyday_edits_of_a_running_job_keep_its_state(cluster, client, workers
         )
         wait_until(
             lambda job=job, last=3 * turn + 3: (
-                job.status()["state"] == "failed"
-                or job.status()["rows"] > 0
+                job.status().state == "failed"
+                or job.status().rows > 0
                 and result_rows(client) == expected_rows(kind, last)
             )
         )
-        assert job.status()["state"] != "failed", (EDITS[turn - 1], job.status()["error"])
+        assert job.status().state != "failed", (EDITS[turn - 1], job.status().error)
 
 
 def submit_sql(cluster, directory, query, *options):
@@ -341,15 +341,15 @@ def test_the_older_rows_of_a_new_source_are_late(cluster, client, workers, kind,
             "CREATE MATERIALIZED VIEW late WITH (connector = 'stream') AS FROM b_late;",
             state_of="cards",
         )
-        wait_until(lambda: submitted.status()["rows"] == 19 and client.xlen("late") == 5)
-        assert submitted.status()["late"] == 5
+        wait_until(lambda: submitted.status().rows == 19 and client.xlen("late") == 5)
+        assert submitted.status().late == 5
 
 
 def test_the_fingerprint_of_a_function_is_the_same_in_every_python(tmp_path):
     """Checkpoints contain these fingerprints. QUORATE_PYTHONS may name further interpreters."""
     (tmp_path / "job.py").write_text("""
 import datetime, fractions, operator, os, pathlib, re, urllib.parse
-from quorate.shipping import source_of
+from quorate._shipping import source_of
 SHOPS, WORD, DAY = {"a", "b", "c", "d"}, re.compile("[a-z]+"), datetime.date(2026, 1, 1)
 DAY = [DAY, re.I, pathlib.Path("/a/b"), fractions.Fraction(1, 3), datetime.timezone.utc,
        urllib.parse.urlsplit, os.path.normpath, WORD.search]

@@ -512,7 +512,7 @@ def test_a_job_built_in_python_writes_composite_keys_and_shows_its_steps_in_stat
             lambda: "STEP" in (said := quorate(fleet[0], "status", "sums").stdout) and said
         )
         assert "map (test_stream_python.py:" in text and "_made" not in text, text
-        assert job.status()["interval_ms"] == 50
+        assert job.status().interval == 0.05
         job.cancel()
 
 
@@ -525,14 +525,14 @@ def test_a_job_begins_with_a_savepoint_that_the_client_has_made(fleet):
       INSERT INTO saved SELECT n FROM numbers;"""
     with streams.SubmittedJob("old", nodes) as old, streams.SubmittedJob("new", nodes) as new:
         old.submit(script)
-        wait_until(lambda: old.status().get("checkpoint"))
+        wait_until(lambda: old.status().checkpoint)
         kept = old.savepoint()
-        wait_until(lambda: old.status()["checkpoint"] > kept)
-        old.drop_savepoint(old.savepoint())
+        wait_until(lambda: old.status().checkpoint > kept)
+        old.delete_savepoint(old.savepoint())
         old.cancel()
-        assert len(old.status()["savepoints"]) == 1
+        assert len(old.status().savepoints) == 1
         new.submit(script, state_of="old", savepoint=kept)
-        wait_until(lambda: new.status()["state"] == "running")
+        wait_until(lambda: new.status().state == "running")
         new.cancel()
 
 

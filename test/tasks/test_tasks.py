@@ -2,15 +2,12 @@
 """Black-box tests of task runs, with failures of worker processes, nodes and connections."""
 
 import asyncio
-import datetime
-import decimal
 import json
 import os
 import pathlib
 import signal
 import subprocess
 import threading
-import uuid
 
 import pytest
 
@@ -21,8 +18,8 @@ from workers import Fleet, Worker
 from quorate import aio  # locking.py sets sys.path
 
 
-def shell(script, **needs):
-    return quorate.command("sh", "-c", script, **needs)
+def shell(script, **options):
+    return quorate.command("sh", "-c", script, **options)
 
 
 @pytest.fixture(scope="module")
@@ -47,37 +44,16 @@ def run_cli(cluster, *words, **options):
     return subprocess.run(command, capture_output=True, text=True, timeout=60, **options)
 
 
-def test_a_payload_and_a_value_keep_their_types(shared):
-    payload = {
-        "given": (
-            datetime.datetime(2026, 1, 2, 3, 4, 5, 6, datetime.UTC),
-            datetime.date.max,
-            datetime.time(2, 30, fold=1),
-            datetime.timedelta(-1, 2, 3),
-            decimal.Decimal("1.10"),
-            b"\xff",
-            uuid.UUID(int=7),
-            pathlib.Path("a/b"),
-            {1: (2,), (3, 4): {5}},
-            frozenset([1]),
-            2**80,
-            {"$date": "no date"},
-            "caf\udce9",
-            float("inf"),
-            None,
-            True,
-            [],
-            {},
-        )
-    }
+def test_a_custom_worker_receives_the_payload_and_reports_a_value(shared):
+    payload = {"given": [2**80, "café", None, True, [], {}]}
     worker = shared.running()[0].client(30)
     with tasks_of(shared, pool="own") as tasks:
         run = tasks.run("echo")
-        with pytest.raises(TypeError, match="a complex cannot be in the payload"):
-            run.submit(quorate.Work("echo", {"given": 1j}))
+        with pytest.raises(TypeError, match="complex"):
+            run.submit(quorate.Task("echo", {"given": 1j}))
         with pytest.raises(quorate.TooLarge, match="store its data"):
-            run.submit(quorate.Work("echo", {"given": "x" * 300_000}))
-        run.submit(quorate.Work("echo", payload), last=True)
+            run.submit(quorate.Task("echo", {"given": "x" * 300_000}))
+        run.submit(quorate.Task("echo", payload), last=True)
         worker.call("PUT", "/v1/workers/own", json.dumps({"pool": "own"}))
         (lease,) = worker.post("/v1/workers/own/take", {"pool": "own", "number": 1}).json()["tasks"]
         assert worker.post(
@@ -102,20 +78,32 @@ def test_a_failed_task_is_retried_up_to_its_limit(shared, tmp_path):
         run = tasks.run("flaky", suite="s")
         assert run.submit(fail(2, tmp_path / "x"), fail(9, tmp_path / "y")) == [1, 2]
         assert run.submit(shell("sleep 0.2"), last=True) == [3]
-        ends = {result.place: result for result in run.follow()}
-        assert (ends[1].verdict, ends[1].tries, ends[1].flaky) == ("passed", 3, True)
-        assert (ends[2].verdict, ends[2].tries) == ("failed", 4)
-        assert ends[3].seconds >= 0.2
+        ends = {result.number: result for result in run.follow()}
+        assert (ends[1].verdict, ends[1].attempts, ends[1].flaky) == ("passed", 3, True)
+        assert (ends[2].verdict, ends[2].attempts) == ("failed", 4)
+        assert ends[3].duration >= 0.2
         end = run.wait()
-        assert (end.outcome, end.counts["flaky"], end.counts["failed"]) == ("failed", 1, 1)
+        assert (end.outcome, end.counts.flaky, end.counts.failed) == ("failed", 1, 1)
         (failed,) = run.results("failed")
         with pytest.raises(quorate.TaskFailed, match="failed"):
             failed.value
         assert failed.output == b"try\n"
-        run.drop()
+        run.delete()
         with pytest.raises(quorate.NotFound):
             run.info()
         assert (tmp_path / "y").read_text() == "try\n" * 4
+
+
+@pytest.mark.usefixtures("workers")
+def test_a_command_gets_its_input_and_returns_its_exit_code_and_long_output(shared):
+    script = 'cat; echo "$GREETING"; pwd; seq 1000; exit 3'
+    with tasks_of(shared) as tasks:
+        run = tasks.run("long-output")
+        run.submit(shell(script, env={"GREETING": "hi"}, cwd="/usr", input=b"\xff\n"), last=True)
+        run.wait()
+        (result,) = run.results()
+    assert result.exit_code == 3
+    assert result.output.split() == [b"\xff", b"hi", b"/usr", *(b"%d" % n for n in range(1, 1001))]
 
 
 def test_the_async_client_submits_awaits_and_cancels_runs(shared, workers):
@@ -401,7 +389,7 @@ def test_killed_leaders_and_workers_lose_no_task(cluster, directory, rounds):
         assert run.wait(timeout=180).outcome == "passed"
         follower.join(60)
         assert not failures and not follower.is_alive(), failures
-        assert sorted(result.place for result in ends) == list(range(1, count + 1))
+        assert sorted(result.number for result in ends) == list(range(1, count + 1))
         assert [int(result.output) for result in run.results()] == list(range(count))
     audit = run_cli(cluster, "runs", "audit", "load")
     assert audit.returncode == 0 and f"{count} submitted, {count} counted once" in audit.stdout
@@ -419,9 +407,9 @@ def test_the_task_of_a_paused_worker_does_not_count_twice(cluster, directory):
         fleet.workers.append(Worker(cluster, fleet.directory / "workers", "second").start())
         assert run.wait(timeout=60).outcome == "passed"
         first.send_signal(signal.SIGCONT)
-        cluster.wait(lambda: "" if run.info()["superseded"] == 1 else "its result did not come")
+        cluster.wait(lambda: "" if run.info().counts.superseded == 1 else "its result did not come")
         (result,) = run.results()
-        assert (result.worker, result.tries) == ("second", 2)
+        assert (result.worker, result.attempts) == ("second", 2)
         assert calls.read_text().split() == ["7", "7"]
     assert "1 late result not counted" in run_cli(cluster, "runs", "audit", "slept").stdout
 
@@ -436,7 +424,7 @@ def test_a_cluster_that_is_killed_whole_keeps_its_runs(cluster):
             node.start()
         cluster.wait_healthy()
         info = run.info()
-        assert (info["tasks"], info["waiting"], info["priority"]) == (3000, 3000, 7)
+        assert (info.tasks, info.counts.waiting, info.priority) == (3000, 3000, 7)
         assert len(list(run.results("running"))) == 0 and len(list(run.results())) == 3000
         assert run.cancel() == 3000
-        assert run.wait(timeout=60).counts["cancelled"] == 3000
+        assert run.wait(timeout=60).counts.cancelled == 3000

@@ -252,9 +252,9 @@ class Queue(Workload):
         self.queue = quorate.Queue("mails", addresses, timeout=STALLED_AFTER, **credentials)
 
     def execute(self, number):
-        self.timed(self.queue.send, str(number), key="all")
+        self.timed(self.queue.produce, str(number), key="all")
         while number > self.BACKLOG:
-            for message in self.queue.receive(wait=1, lease=3):
+            for message in self.queue.consume(wait=1, lease=3):
                 expect("the next message", int(message.text), number - self.BACKLOG)
                 with contextlib.suppress(quorate.LeaseLost):  # the message must then come again
                     message.ack()

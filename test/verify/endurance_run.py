@@ -250,7 +250,7 @@ class Run:
             Application(name, command, nodes, directory / name)
             for name, command in plan["frameworks"].items()
         ]
-        credentials = {"authority": nodes.authority, "token": ROOT_TOKEN}
+        credentials = {"tls_authority": nodes.authority, "token": ROOT_TOKEN}
         run_cli(*VolatileKeys.CREATE, environment=self.environment)
         self.jobs = [StreamJob(self.connect(0)), KeyedStreamJob(self.connect(2))]
         self.workloads = [

@@ -243,7 +243,7 @@ def check_graceful_upgrade_of_write_back(old):
     with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=STEADY) as cluster:
         upgrades = Upgrades(cluster, old, BINARY)
         with quorate.Cache("drafts", nodes_of(cluster), timeout=30) as cache:
-            cache.configure(write_back="1h")
+            cache.configure(write_back=3600)
             cluster.wait_settled()
             cache.put_many(values)
             for node in upgrades.nodes:

@@ -46,7 +46,7 @@ async def session_of(session: Annotated[str, Cookie()] = "") -> dict[str, Any]:
     item = await db.get(f"session:{session}")
     if item is None:
         raise HTTPException(401, "please log in")
-    await db.expire(item.key, SESSION_SECONDS)  # each request extends the session
+    await db.touch(item.key, SESSION_SECONDS)  # each request extends the session
     found: dict[str, Any] = json.loads(item.value)
     return found
 

@@ -35,7 +35,7 @@ def main() -> None:
     signal.signal(signal.SIGINT, stop)
     with quorate.Queue("mails") as mails:
         while not stopping:
-            for message in mails.receive(wait=1, lease=30):
+            for message in mails.consume(wait=1, lease=30):
                 try:
                     send_mail(message.text, message.id)
                 except ValueError as error:

@@ -1,16 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The HTTP client of Quorate: Client for keys, LockSession for locks, Queue, Cache and Tasks.
-quorate.aio has the same classes for asyncio."""
+"""The HTTP client of Quorate: keys, locks, queues, caches and tasks. Begin with Client.
 
-from .caches import Cache
-from .client import Client
-from .errors import (
+quorate.aio has the same classes for asyncio, and quorate.streams builds stream jobs. Only the names
+in the __all__ of these three modules are public."""
+
+from ._barrier import Barrier
+from ._caches import Cache
+from ._client import Client
+from ._errors import (
     AlreadyExists,
     Corrupted,
     Deadlock,
     Error,
     InvalidArgument,
     LeaseLost,
+    LockBusy,
     NotFound,
     PermissionDenied,
     PreconditionFailed,
@@ -23,53 +27,102 @@ from .errors import (
     Unavailable,
     UnknownOutcome,
 )
-from .held import Held
-from .locks import LockSession
-from .messages import Peeked
-from .queues import Message, Queue
-from .recipes import Barrier, Election, ReadWriteLock, Semaphore
-from .tasks import Run, Tasks
-from .types import Change, Item, Rated, TxnResult
-from .work import RunEnd, TaskResult, Work, command
+from ._info import (
+    CacheInfo,
+    CacheSettings,
+    CacheSummary,
+    CacheUsage,
+    IndexInfo,
+    JobSummary,
+    KeyspaceInfo,
+    KeyStats,
+    LockEvent,
+    LockHolder,
+    LockInfo,
+    LockState,
+    LockWaiter,
+    QueueInfo,
+    QueuePartition,
+    QueueSettings,
+    QueueSummary,
+    RunCounts,
+    RunInfo,
+    WorkerInfo,
+)
+from ._locks import Election, Lock, LockGuard, LockSession, ReadWriteLock, Semaphore
+from ._messages import NewMessage, PeekedMessage
+from ._queues import Message, Queue
+from ._runs import RunResult, Task, TaskResult, command
+from ._tasks import Run, Tasks
+from ._txn import Compare, Op, TxnResult
+from ._types import Change, Duration, Fence, Item, RateLimitResult, Text
 
 __all__ = [
-    "Cache",
-    "Client",
-    "Error",
     "AlreadyExists",
+    "Barrier",
+    "Cache",
+    "CacheInfo",
+    "CacheSettings",
+    "CacheSummary",
+    "CacheUsage",
     "Change",
+    "Client",
+    "Compare",
     "Corrupted",
     "Deadlock",
+    "Duration",
+    "Election",
+    "Error",
+    "Fence",
+    "IndexInfo",
     "InvalidArgument",
     "Item",
-    "Barrier",
-    "Election",
-    "Held",
+    "JobSummary",
+    "KeyStats",
+    "KeyspaceInfo",
     "LeaseLost",
+    "Lock",
+    "LockBusy",
+    "LockEvent",
+    "LockGuard",
+    "LockHolder",
+    "LockInfo",
     "LockSession",
+    "LockState",
+    "LockWaiter",
     "Message",
-    "Queue",
-    "ReadWriteLock",
-    "Run",
-    "RunEnd",
-    "Semaphore",
-    "TaskResult",
-    "Peeked",
-    "TaskFailed",
-    "Tasks",
-    "Work",
-    "command",
+    "NewMessage",
     "NotFound",
+    "Op",
+    "PeekedMessage",
     "PermissionDenied",
     "PreconditionFailed",
+    "Queue",
+    "QueueInfo",
+    "QueuePartition",
+    "QueueSettings",
+    "QueueSummary",
     "QuotaExceeded",
-    "Rated",
+    "RateLimitResult",
+    "ReadWriteLock",
     "ResourceExhausted",
+    "Run",
+    "RunCounts",
+    "RunInfo",
+    "RunResult",
+    "Semaphore",
+    "Task",
+    "TaskFailed",
+    "TaskResult",
+    "Tasks",
+    "Text",
     "TimedOut",
     "TooLarge",
     "TxnResult",
     "Unauthenticated",
     "Unavailable",
     "UnknownOutcome",
+    "WorkerInfo",
+    "command",
 ]
 __version__ = "0.4.0"

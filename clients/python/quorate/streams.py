@@ -18,23 +18,23 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from dataclasses import dataclass, replace
-from typing import IO, TYPE_CHECKING, Any, Protocol, TypedDict, Union
 from collections.abc import Callable, Iterable, Mapping, MutableMapping, Sequence
+from dataclasses import dataclass, replace
+from typing import IO, Any, Protocol, TypedDict, Unpack
 
-from .jobs import JobFailed, SubmittedJob, listed_names
-from .keys import Options
-from .nodes import Nodes
-from .shipping import LOADER, source_of
-
-if TYPE_CHECKING:
-    from typing import Unpack
+from ._errors import JobFailed
+from ._info import JobStatus
+from ._jobs import SubmittedJob, listed_names
+from ._keys import ClientOptions
+from ._nodes import Nodes
+from ._shipping import LOADER, source_of
 
 __all__ = [
     "Aggregate",
     "Context",
     "Job",
     "JobFailed",
+    "JobStatus",
     "KeyedStream",
     "Stream",
     "SubmittedJob",
@@ -51,9 +51,9 @@ __all__ = [
 ]
 
 Row = dict[str, Any]
-Kind = Union[type, str]  # a Python type, or the name of an SQL type
+Kind = type | str  # a Python type, or the name of an SQL type
 Columns = Mapping[str, Kind]
-Length = Union[float, datetime.timedelta]  # a number is seconds
+Length = float | datetime.timedelta  # a number is seconds
 
 _TYPES = {
     str: "VARCHAR",
@@ -422,7 +422,7 @@ class RunOptions(TypedDict, total=False):
     program: str  # the path of `quorate`
 
 
-class SubmitOptions(Options, total=False):
+class SubmitOptions(ClientOptions, total=False):
     """The options of Job.submit(), besides those of the connection."""
 
     interval: Length  # the time between checkpoints
@@ -528,7 +528,7 @@ class Job:
         interval, program = options.pop("interval", None), options.pop("program", "quorate")
         runner, drop_state = options.pop("runner", None), options.pop("drop_state", ())
         check, keep_state = options.pop("check", True), options.pop("keep_state", ())
-        connection: Options = options
+        connection: ClientOptions = options
         job = SubmittedJob(self.name, nodes, pool=pool, **connection)
         if check and (engine := _engine_beside(program)):
             facts = job._facts(state_of, savepoint, drop_state, keep_state)

@@ -5,17 +5,18 @@ async with aio.Client("127.0.0.1:8001") as db:
     await db.put("greeting", "hello")
 """
 
-from .caches import Cache
-from .client import Client
-from .locks import Election, Held, LockSession, ReadWriteLock, Semaphore
-from .queues import Message, Queue
-from .tasks import Run, Tasks
+from ._caches import Cache
+from ._client import Client
+from ._locks import Election, Lock, LockGuard, LockSession, ReadWriteLock, Semaphore
+from ._queues import Message, Queue
+from ._tasks import Run, Tasks
 
 __all__ = [
     "Cache",
     "Client",
     "Election",
-    "Held",
+    "Lock",
+    "LockGuard",
     "LockSession",
     "Message",
     "Queue",

@@ -1,0 +1,334 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The connection pool for asyncio. The blocking version is _transport.py."""
+
+import asyncio
+import contextlib
+import os
+import ssl
+import time
+import weakref
+from collections.abc import AsyncGenerator
+from typing import Any, cast
+
+from ._calls import (
+    CALL_PROBING,
+    WATCH_PROBING,
+    WATCH_READ_TIMEOUT,
+    Call,
+    ConnectionLost,
+    Lines,
+    Probing,
+    Retry,
+    Settings,
+    Watch,
+    Watchdog,
+    is_success,
+    probe_of,
+)
+from ._errors import Unauthenticated, Unavailable
+from ._http import Reader, Response
+from ._nodes import Node, Route
+
+# Further calls wait for a connection, so that a large gather() does not use up the descriptors of
+# the process. Waits and watches do not count, because they could delay the calls that end them.
+_CONNECTIONS_MAX = 64
+# Backpressure: reading pauses when this many bytes are buffered.
+_BUFFER_BYTES_MAX = 1 << 20
+
+
+class Connection(asyncio.Protocol):
+    """A connection. It belongs to one task until it is back in the pool."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.is_open = True
+        self._loop = asyncio.get_running_loop()
+        self._transport: asyncio.Transport | None = None
+        self._received = bytearray()
+        self._error: Exception | None = None
+        self._waiter: asyncio.Future[None] | None = None
+
+    # ---- called by the event loop ----------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+
+    def data_received(self, data: bytes) -> None:
+        self._received += data
+        if len(self._received) > _BUFFER_BYTES_MAX and self._transport is not None:
+            self._transport.pause_reading()
+        self._wake()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.is_open, self._error = False, exc
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
+
+    # ---- called by the task ----------------------------------------------------------------------
+
+    @property
+    def is_clean(self) -> bool:
+        """Returns True if the connection can carry another request."""
+        return self.is_open and not self._received
+
+    def send(self, data: bytes) -> None:
+        if self._transport is None or not self.is_open:
+            raise ConnectionError("the connection was closed")
+        self._transport.write(data)
+
+    async def is_readable(self, seconds: float) -> bool:
+        """Waits up to `seconds`, and returns True if there is data or the connection is closed."""
+        if self._received or not self.is_open:
+            return True
+        self._waiter = self._loop.create_future()
+        timer = self._loop.call_later(seconds, self._wake)
+        try:
+            await self._waiter
+        finally:
+            timer.cancel()
+            self._waiter = None
+        return bool(self._received) or not self.is_open
+
+    async def receive(self, seconds: float) -> bytes:
+        """Returns the received bytes, or b"" if the peer has closed the connection."""
+        if not await self.is_readable(max(seconds, 0.001)):
+            raise TimeoutError("the node did not respond in time")
+        if not self._received and self._error is not None:
+            raise self._error
+        data = bytes(self._received)
+        self._received.clear()
+        if len(data) > _BUFFER_BYTES_MAX and self._transport is not None and self.is_open:
+            self._transport.resume_reading()
+        return data
+
+    def close(self) -> None:
+        self.is_open = False
+        if self._transport is not None and not self._loop.is_closed():
+            self._transport.abort()
+
+
+class Transport:
+    """Any number of tasks may share it. Each call has exclusive use of one connection."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings, self._route = settings, Route(settings.nodes)
+        self._idle: list[Connection] = []
+        self._streams: set[Connection] = set()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._slots = asyncio.Semaphore(_CONNECTIONS_MAX)
+        self._closed = False
+        self.close_count = 0
+        self.follows_leader = False  # for a client whose writes all go to one group
+        self._search: asyncio.Task[None] | None = None
+        _TRANSPORTS.add(self)
+
+    def close(self) -> None:
+        """Closes the idle connections, and ends the watches. Calls still work, but connections are
+        no longer reused."""
+        self._closed = True
+        self.close_count += 1
+        for connection in list(self._streams):
+            connection.close()
+        if self._search is not None and not self._search.get_loop().is_closed():
+            self._search.cancel()
+        while self._idle:
+            self._idle.pop().close()
+
+    def drop_inherited_connections(self) -> None:
+        """A forked child must not even close them. It shares the parent's epoll instance, from
+        which that would remove them."""
+        _INHERITED.extend([*self._idle, *self._streams])
+        self._idle, self._streams, self._search = [], set(), None
+
+    async def send[T](self, call: Call[T], timeout: float | None = None) -> T:
+        """Returns the result. Raises the server's error, Unavailable or UnknownOutcome."""
+        retry = Retry(call, self._settings, self._route, timeout)
+        if call.may_wait:
+            return await self._send(call, retry)
+        self._use_running_loop()
+        slots = self._slots
+        try:
+            async with asyncio.timeout(retry.spare_time() if slots.locked() else None):
+                await slots.acquire()
+        except TimeoutError:
+            raise Unavailable("all connections of the client were in use") from None
+        try:
+            return await self._send(call, retry)
+        finally:
+            slots.release()
+
+    def _use_running_loop(self) -> None:
+        """A program may call asyncio.run() more than once."""
+        loop = asyncio.get_running_loop()
+        if loop is not self._loop:
+            self._loop, self._slots = loop, asyncio.Semaphore(_CONNECTIONS_MAX)
+            while self._idle:
+                self._idle.pop().close()
+
+    async def _send[T](self, call: Call[T], retry: Retry) -> T:
+        while True:
+            node = self._route.node
+            try:
+                response = await self._attempt(node, call, retry.begin_attempt())
+                self._route.learn(node, response.header("quorate-cluster"))
+                if is_success(call, response):
+                    if self.follows_leader and not call.reads:
+                        self._note_leader(response.header("quorate-node"))
+                    return call.parse(response)
+                pause = retry.failed(node, response)
+            except ConnectionLost as lost:
+                pause = retry.failed(node, lost)
+            except Unauthenticated as error:  # also from a certificate that is not trusted
+                raise retry.final_error(error) from None
+            await asyncio.sleep(pause)
+
+    async def watch[T](self, watch: Watch[T]) -> AsyncGenerator[T]:
+        """Yields the events of a watch until close(). If its connection breaks, it continues at
+        the next node."""
+        watchdog, close_count = Watchdog(self._settings.timeout), self.close_count
+        while self.close_count == close_count:
+            node = self._route.node
+            try:
+                async with contextlib.aclosing(self._stream(node, watch.next_call())) as lines:
+                    async for line in lines:
+                        for event in watch.events_of(line):
+                            yield event
+                            if self.close_count != close_count:
+                                return
+                        watchdog.reset()
+            except (ConnectionLost, Unavailable) as error:
+                if self.close_count != close_count:
+                    return
+                watchdog.failed(error)
+            self._route.leave(node)
+            await asyncio.sleep(0.05)
+
+    async def _stream(self, node: Node, call: Call[Any]) -> AsyncGenerator[Any]:
+        close_count, timeout = self.close_count, self._settings.attempt_timeout
+        connection, lines = await self._connect(node, timeout), Lines()
+        self._streams.add(connection)
+        try:
+            connection.send(self._settings.request(call, node))
+            while not lines.complete and self.close_count == close_count:
+                await self._wait_until_readable(
+                    connection, time.monotonic() + timeout, WATCH_PROBING
+                )
+                for line in lines.feed(await connection.receive(0)):
+                    yield line
+                timeout = WATCH_READ_TIMEOUT
+        except OSError as error:
+            raise ConnectionLost(True, error) from error
+        finally:
+            self._streams.discard(connection)
+            connection.close()
+
+    async def _attempt(self, node: Node, call: Call[Any], timeout: float) -> Response:
+        connection, sent = self._idle_connection(node), False
+        if connection is not None:
+            try:
+                return await self._exchange(connection, call, timeout)
+            except ConnectionLost as lost:
+                if call.is_sent_once or lost.silent:
+                    raise
+                sent, call.may_split = lost.sent, False
+        # The server may have closed the idle connection, so try a new one. This is safe, because
+        # the call is a read or has an idempotency key.
+        try:
+            return await self._exchange(await self._connect(node, timeout), call, timeout)
+        except ConnectionLost as lost:
+            lost.sent = lost.sent or sent
+            raise
+
+    def _idle_connection(self, node: Node) -> Connection | None:
+        self._use_running_loop()
+        while self._idle:
+            connection = self._idle.pop()
+            if connection.is_clean and connection.node == node:
+                return connection
+            connection.close()
+        return None
+
+    async def _connect(self, node: Node, timeout: float) -> Connection:
+        making = asyncio.get_running_loop().create_connection(
+            lambda: Connection(node), node.host, node.port, ssl=self._settings.tls
+        )
+        try:
+            _, connection = await asyncio.wait_for(
+                making, min(timeout, self._settings.attempt_timeout)
+            )
+            return connection
+        except ssl.SSLCertVerificationError as error:
+            raise Unauthenticated(f"{node}: {error}") from error
+        except (TimeoutError, OSError) as error:
+            raise ConnectionLost(False, str(error) or "no connection in time") from error
+
+    async def _exchange(self, connection: Connection, call: Call[Any], timeout: float) -> Response:
+        """Sends the request and reads the response. The connection is reused only after a complete
+        response. After any interruption, such as a cancelled task, the next caller would otherwise
+        read this call's response."""
+        is_clean, deadline = False, time.monotonic() + timeout
+        try:
+            connection.send(self._settings.request(call, connection.node))
+            if call.is_sent_once:
+                await self._wait_until_readable(connection, deadline, CALL_PROBING)
+            reader = Reader()
+            while not reader.feed(await connection.receive(deadline - time.monotonic())):
+                pass
+            response = reader.response
+            assert response is not None
+            is_clean = (response.header("connection") or "").lower() != "close"
+            return response
+        except TimeoutError as error:
+            raise ConnectionLost(True, error, silent=True) from error
+        except OSError as error:
+            raise ConnectionLost(True, error) from error
+        finally:
+            if is_clean and not self._closed and len(self._idle) < _CONNECTIONS_MAX:
+                self._idle.append(connection)
+            else:
+                connection.close()
+
+    async def _wait_until_readable(
+        self, connection: Connection, deadline: float, probing: Probing
+    ) -> None:
+        failures = 0
+        while (left := deadline - time.monotonic()) > 0:
+            if await connection.is_readable(min(left, probing.interval)):
+                return
+            failures = 0 if await self._probe(connection.node, probing.timeout) else failures + 1
+            if failures == probing.failures_max and not await connection.is_readable(0):
+                raise OSError("the node does not respond to health checks")
+
+    async def _probe(self, node: Node, timeout: float) -> Response | None:
+        try:
+            return await self._attempt(node, probe_of(self._route), timeout)
+        except ConnectionLost, Unauthenticated:
+            return None
+
+    def _note_leader(self, leader: str | None) -> None:
+        """The search runs in the background, so that an unresponsive node delays no call."""
+        if leader is not None and not self._closed and self._route.note_leader(leader):
+            self._search = asyncio.create_task(self._find_leader(leader))
+
+    async def _find_leader(self, leader: str) -> None:
+        for node in self._settings.nodes:
+            response = await self._probe(node, CALL_PROBING.timeout)
+            if response is not None and response.header("quorate-node") == leader:
+                self._route.follow(node, leader)
+                return
+
+
+_TRANSPORTS: weakref.WeakSet[Transport] = weakref.WeakSet()
+_INHERITED: list[Connection] = []
+
+
+def _after_fork() -> None:
+    for transport in _TRANSPORTS:
+        transport.drop_inherited_connections()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

@@ -1,0 +1,104 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The addresses of a cluster's nodes, and the choice among them."""
+
+import math
+import os
+import re
+import time
+from collections.abc import Iterable
+from typing import NamedTuple
+
+# None stands for the variable QUORATE_NODES or, if that is not set, for 127.0.0.1:8001.
+type Nodes = str | Iterable[str] | None
+
+_ADDRESS = re.compile(r"(?:(https?)://)?(\[[0-9A-Fa-f:.%\w]+\]|[\w.-]+):([0-9]{1,5})/?", re.ASCII)
+# A client looks for the leader after this many consecutive writes that one node has executed, and
+# at most once in this many seconds.
+_LEADER_STREAK = 8
+_SEARCH_INTERVAL = 10.0
+
+
+class Node(NamedTuple):
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+def _parse(text: object) -> tuple[str | None, Node]:
+    match = _ADDRESS.fullmatch(text.strip()) if isinstance(text, str) else None
+    if match is None or not 0 < int(match[3]) < 65536:
+        raise ValueError(
+            f"{text!r} is not the address of a node: it must be HOST:PORT, "
+            "http://HOST:PORT or https://HOST:PORT"
+        )
+    return match[1], Node(match[2].strip("[]"), int(match[3]))
+
+
+def parse_nodes(given: Nodes, tls: bool, tls_by_default: bool = False) -> tuple[list[Node], bool]:
+    """Returns the nodes, and whether they use TLS. `tls` is True if the client's options require
+    it. `tls_by_default` applies to addresses without a scheme."""
+    if given is None:
+        given = os.environ.get("QUORATE_NODES") or "127.0.0.1:8001"
+    texts = [text for text in given.split(",") if text.strip()] if isinstance(given, str) else given
+    parsed = [_parse(text) for text in texts]
+    if not parsed:
+        raise ValueError("nodes must name at least one HOST:PORT")
+    schemes = {scheme for scheme, _ in parsed if scheme is not None}
+    if len(schemes) > 1:
+        raise ValueError("nodes must be all http:// or all https://")
+    if tls and "http" in schemes:
+        raise ValueError("nodes are given as http://, and other options ask for TLS: use https://")
+    return [node for _, node in parsed], tls or ("https" in schemes if schemes else tls_by_default)
+
+
+class Route:
+    """The node that calls currently go to. All threads of a client share it, and the first to see a
+    failure moves all of them to the next node; a race at worst skips a node. Only configured nodes
+    are used, so no response can redirect a password elsewhere."""
+
+    def __init__(self, nodes: list[Node]) -> None:
+        self._nodes, self._position = nodes, 0
+        self.node = nodes[0]
+        self.cluster = "any"  # the cluster id sent with requests; other clusters reject them
+        self._cluster_ids: dict[Node, str] = {}
+        self._node_id: str | None = None  # the id of `node`, once a search has found it
+        self._leader: str | None = None
+        self._streak, self._searched = 0, -math.inf
+
+    def note_leader(self, leader: str) -> bool:
+        """Records the id of the node that has executed a write. Returns True if the caller should
+        now search the configured nodes for it, and pass the result to follow()."""
+        self._streak = self._streak + 1 if leader == self._leader else 1
+        self._leader = leader
+        if (
+            leader == self._node_id
+            or self._streak < _LEADER_STREAK
+            or len(self._nodes) == 1
+            or time.monotonic() < self._searched + _SEARCH_INTERVAL
+        ):
+            return False
+        self._searched = time.monotonic()
+        return True
+
+    def follow(self, node: Node, node_id: str) -> None:
+        self._position, self.node, self._node_id = self._nodes.index(node), node, node_id
+
+    def learn(self, node: Node, cluster: str | None) -> None:
+        """Pins the cluster id from the first response. If a majority of the nodes later report
+        another id, that cluster has replaced the first one, for example after a restore."""
+        if not cluster or self._cluster_ids.get(node) == cluster:
+            return
+        self._cluster_ids[node] = cluster
+        if self.cluster == "any" or 2 * list(self._cluster_ids.values()).count(cluster) > len(
+            self._nodes
+        ):
+            self.cluster = cluster
+
+    def leave(self, node: Node) -> None:
+        """Moves to the next node, unless another thread has already left `node`."""
+        if self.node != node:
+            return
+        self._position = (self._position + 1) % len(self._nodes)
+        self.node, self._node_id = self._nodes[self._position], None

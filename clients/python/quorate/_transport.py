@@ -1,0 +1,264 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The connection pool for threads. The asyncio version is _async_transport.py."""
+
+import contextlib
+import os
+import selectors
+import socket
+import ssl
+import threading
+import time
+import weakref
+from collections.abc import Generator, Iterator
+from typing import Any
+
+from ._calls import (
+    CALL_PROBING,
+    WATCH_PROBING,
+    WATCH_READ_TIMEOUT,
+    Call,
+    ConnectionLost,
+    Lines,
+    Probing,
+    Retry,
+    Settings,
+    Watch,
+    Watchdog,
+    is_success,
+    probe_of,
+)
+from ._errors import Unauthenticated, Unavailable
+from ._http import Reader, Response
+from ._nodes import Node, Route
+
+_IDLE_CONNECTIONS_MAX = 64
+# A connection that was idle for this many seconds is checked before use, because the peer may have
+# closed it.
+_IDLE_CHECK_AFTER = 1.0
+_RECEIVE_BYTES = 64 << 10
+
+
+class Connection:
+    """A connection. It belongs to one thread until it is back in the pool."""
+
+    __slots__ = ("node", "socket", "used")
+
+    def __init__(self, node: Node, connected: socket.socket) -> None:
+        self.node, self.socket, self.used = node, connected, 0.0
+
+    def is_readable(self, seconds: float) -> bool:
+        if isinstance(self.socket, ssl.SSLSocket) and self.socket.pending():
+            return True
+        with selectors.DefaultSelector() as selector:  # select() is limited to 1,024 descriptors
+            selector.register(self.socket, selectors.EVENT_READ)
+            return bool(selector.select(seconds))
+
+
+class Transport:
+    """Any number of threads may share it. Each call has exclusive use of one connection."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings, self._route = settings, Route(settings.nodes)
+        self._idle: list[Connection] = []  # needs no lock: append() and pop() are atomic
+        self._streams: set[Connection] = set()
+        self._closed = False
+        self.close_count = 0
+        self.follows_leader = False  # for a client whose writes all go to one group
+        _TRANSPORTS.add(self)
+
+    def close(self) -> None:
+        """Closes the idle connections, and ends the watches. Calls still work, but connections are
+        no longer reused."""
+        self._closed = True
+        self.close_count += 1
+        self.close_idle_connections()
+        for connection in list(self._streams):
+            with contextlib.suppress(OSError):  # it is closed already
+                connection.socket.shutdown(socket.SHUT_RDWR)
+
+    def close_idle_connections(self) -> None:
+        while self._idle:
+            try:
+                self._idle.pop().socket.close()
+            except IndexError:  # another thread took the last one
+                return
+
+    def drop_inherited_connections(self) -> None:
+        """A forked child would read its parent's responses, or end its parent's watches."""
+        self._streams.clear()
+        self.close_idle_connections()
+
+    def send[T](self, call: Call[T], timeout: float | None = None) -> T:
+        """Returns the result. Raises the server's error, Unavailable or UnknownOutcome."""
+        retry = Retry(call, self._settings, self._route, timeout)
+        while True:
+            node = self._route.node
+            try:
+                response = self._attempt(node, call, retry.begin_attempt())
+                self._route.learn(node, response.header("quorate-cluster"))
+                if is_success(call, response):
+                    if self.follows_leader and not call.reads:
+                        self._note_leader(response.header("quorate-node"))
+                    return call.parse(response)
+                pause = retry.failed(node, response)
+            except ConnectionLost as lost:
+                pause = retry.failed(node, lost)
+            except Unauthenticated as error:  # also from a certificate that is not trusted
+                raise retry.final_error(error) from None
+            time.sleep(pause)
+
+    def watch[T](self, watch: Watch[T]) -> Generator[T]:
+        """Yields the events of a watch until close(). If its connection breaks, it continues at
+        the next node."""
+        watchdog, close_count = Watchdog(self._settings.timeout), self.close_count
+        while self.close_count == close_count:
+            node = self._route.node
+            try:
+                for line in self._stream(node, watch.next_call()):
+                    for event in watch.events_of(line):
+                        yield event
+                        if self.close_count != close_count:
+                            return
+                    watchdog.reset()
+            except (ConnectionLost, Unavailable) as error:
+                if self.close_count != close_count:
+                    return
+                watchdog.failed(error)
+            self._route.leave(node)
+            time.sleep(0.05)
+
+    def _stream(self, node: Node, call: Call[Any]) -> Iterator[Any]:
+        close_count, timeout = self.close_count, self._settings.attempt_timeout
+        connection, lines = self._connect(node, timeout), Lines()
+        self._streams.add(connection)
+        try:
+            connection.socket.sendall(self._settings.request(call, node))
+            while not lines.complete and self.close_count == close_count:
+                self._wait_until_readable(connection, time.monotonic() + timeout, WATCH_PROBING)
+                yield from lines.feed(connection.socket.recv(_RECEIVE_BYTES))
+                timeout = WATCH_READ_TIMEOUT
+        except OSError as error:
+            raise ConnectionLost(True, error) from error
+        finally:
+            self._streams.discard(connection)
+            connection.socket.close()
+
+    def _attempt(self, node: Node, call: Call[Any], timeout: float) -> Response:
+        connection, sent = self._idle_connection(node), False
+        if connection is not None:
+            try:
+                return self._exchange(connection, call, timeout)
+            except ConnectionLost as lost:
+                if call.is_sent_once or lost.silent:
+                    raise
+                sent, call.may_split = lost.sent, False
+        # The server may have closed the idle connection, so try a new one. This is safe, because
+        # the call is a read or has an idempotency key.
+        try:
+            return self._exchange(self._connect(node, timeout), call, timeout)
+        except ConnectionLost as lost:
+            lost.sent = lost.sent or sent
+            raise
+
+    def _idle_connection(self, node: Node) -> Connection | None:
+        while self._idle:
+            try:
+                connection = self._idle.pop()
+            except IndexError:
+                return None
+            if connection.node == node and (
+                time.monotonic() - connection.used < _IDLE_CHECK_AFTER
+                or not connection.is_readable(0)
+            ):
+                return connection
+            connection.socket.close()
+        return None
+
+    def _connect(self, node: Node, timeout: float) -> Connection:
+        timeout = min(timeout, self._settings.attempt_timeout)
+        try:
+            connected = socket.create_connection(node, timeout)
+        except OSError as error:
+            raise ConnectionLost(False, error) from error
+        try:
+            connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if self._settings.tls is not None:
+                connected = self._settings.tls.wrap_socket(connected, server_hostname=node.host)
+        except ssl.SSLCertVerificationError as error:
+            connected.close()
+            raise Unauthenticated(f"{node}: {error}") from error
+        except OSError as error:
+            connected.close()
+            raise ConnectionLost(False, error) from error
+        return Connection(node, connected)
+
+    def _exchange(self, connection: Connection, call: Call[Any], timeout: float) -> Response:
+        """Sends the request and reads the response. The connection is reused only after a complete
+        response. After any interruption, such as a signal, the next caller would otherwise read
+        this call's response."""
+        is_clean, deadline = False, time.monotonic() + timeout
+        try:
+            connection.socket.settimeout(timeout)
+            connection.socket.sendall(self._settings.request(call, connection.node))
+            if call.is_sent_once:
+                self._wait_until_readable(connection, deadline, CALL_PROBING)
+            reader = Reader()
+            while not reader.feed(connection.socket.recv(_RECEIVE_BYTES)):
+                connection.socket.settimeout(max(deadline - time.monotonic(), 0.001))
+            response = reader.response
+            assert response is not None
+            is_clean = (response.header("connection") or "").lower() != "close"
+            return response
+        except TimeoutError as error:
+            raise ConnectionLost(True, "the node did not respond in time", silent=True) from error
+        except OSError as error:
+            raise ConnectionLost(True, error) from error
+        finally:
+            if is_clean and not self._closed and len(self._idle) < _IDLE_CONNECTIONS_MAX:
+                connection.used = time.monotonic()
+                self._idle.append(connection)
+            else:
+                connection.socket.close()
+
+    def _wait_until_readable(
+        self, connection: Connection, deadline: float, probing: Probing
+    ) -> None:
+        failures = 0
+        while (left := deadline - time.monotonic()) > 0:
+            if connection.is_readable(min(left, probing.interval)):
+                return
+            failures = 0 if self._probe(connection.node, probing.timeout) else failures + 1
+            if failures == probing.failures_max and not connection.is_readable(0):
+                raise OSError("the node does not respond to health checks")
+        if not connection.is_readable(0):
+            raise TimeoutError("the node did not respond in time")
+
+    def _probe(self, node: Node, timeout: float) -> Response | None:
+        try:
+            return self._attempt(node, probe_of(self._route), timeout)
+        except ConnectionLost, Unauthenticated:
+            return None
+
+    def _note_leader(self, leader: str | None) -> None:
+        """The search runs in the background, so that an unresponsive node delays no call."""
+        if leader is not None and not self._closed and self._route.note_leader(leader):
+            threading.Thread(target=self._find_leader, args=(leader,), daemon=True).start()
+
+    def _find_leader(self, leader: str) -> None:
+        for node in self._settings.nodes:
+            response = self._probe(node, CALL_PROBING.timeout)
+            if response is not None and response.header("quorate-node") == leader:
+                self._route.follow(node, leader)
+                return
+
+
+_TRANSPORTS: weakref.WeakSet[Transport] = weakref.WeakSet()
+
+
+def _after_fork() -> None:
+    for transport in _TRANSPORTS:
+        transport.drop_inherited_connections()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)
