@@ -57,6 +57,7 @@ Frontend::Frontend(const Dependencies& deps, Options options)
   context_.process_id = options.process_id;
   context_.syncs_writes = options.syncs_writes;
   context_.process_stats = std::move(options.process_stats);
+  context_.leader_uptime = std::move(options.leader_uptime);
   context_.set_memory_limit = std::move(options.set_memory_limit);
   context_.on_subscribers_dropped = std::move(options.on_subscribers_dropped);
   context_.on_transaction_refused = std::move(options.on_transaction_refused);

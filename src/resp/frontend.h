@@ -48,6 +48,7 @@ class Frontend {
     std::vector<std::string> sentinel_names = {};
     // The store that this node's state machines use. It may be null, and must outlive the Frontend.
     LargeReplies* large_replies = nullptr;
+    std::function<Duration(GroupId)> leader_uptime = {};  // for INFO; may be empty
   };
   Frontend(const Dependencies& deps, Options options);
   ~Frontend();

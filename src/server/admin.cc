@@ -388,6 +388,14 @@ void NodeAdmin::update_leader_uptimes(http::ClusterStatus& status) {
   }
 }
 
+Duration NodeAdmin::leader_uptime(GroupId group) const {
+  const auto found = leaderships_.find(group);
+  if (found == leaderships_.end() || found->second.leader != leader_of(group)) {
+    return Duration();
+  }
+  return deps_.clock.now() - found->second.since;
+}
+
 NodeId NodeAdmin::node_id() const { return deps_.node.id(); }
 
 http::ClusterStatus NodeAdmin::status() {

@@ -132,6 +132,8 @@ class NodeAdmin final : public http::Admin {
   void finalize_upgrade(Done done) override;
   void set_replication(uint32_t replicas, Done done) override;
   void set_leader_zones(std::vector<std::string> zones, Done done) override;
+  // Returns how long this node has seen the group's current leader, or zero if there is none.
+  [[nodiscard]] Duration leader_uptime(GroupId group) const;
 
  private:
   struct Leadership {

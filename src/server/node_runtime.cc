@@ -654,6 +654,7 @@ resp::Frontend::Options NodeRuntime::frontend_options() {
   options.version = kVersion;
   options.syncs_writes = sync_policy(config_.sync) == wal::SyncPolicy::kAlways;
   options.process_id = static_cast<uint64_t>(getpid());
+  options.leader_uptime = [this](GroupId group) { return admin_->leader_uptime(group); };
   options.process_stats = [this, system_bytes = os::memory_for_process()] {
     const os::ProcessUsage usage = os::process_usage();
     return resp::ProcessStats{.resident_bytes = usage.resident_bytes,

@@ -308,6 +308,8 @@ def test_the_uptime_of_a_leader_starts_again_after_a_failover(steady):
         return other.status(30)["groups"][1]
 
     steady.wait(lambda: "" if group().get("leader_uptime_seconds", 0) >= 3 else "no uptime", 30)
+    with redis.Redis(port=other.resp) as client:
+        assert client.info("replication")["quorate_leader_uptime_in_seconds"] >= 3
     begin, term = time.monotonic(), group()["term"]
     old.kill()
     steady.wait(lambda: "" if group()["term"] > term and group()["leader"] else "no new leader")

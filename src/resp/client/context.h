@@ -176,7 +176,8 @@ struct Context : Backend {
   std::string version = "0";
   std::string host = "127.0.0.1";  // the listen address
   uint64_t process_id = 0;
-  std::function<ProcessStats()> process_stats;  // may be empty
+  std::function<ProcessStats()> process_stats;     // may be empty
+  std::function<Duration(GroupId)> leader_uptime;  // may be empty
   Instant started_at = {};
   uint64_t command_count = 0;
   RateCounter command_rate;  // commands per second

@@ -36,6 +36,7 @@ struct InfoSources {
   bool is_volatile = false;
   uint16_t port = 0;  // the port that the client connected to
   uint64_t replica_count = 0;
+  GroupId first_group = {};          // the group of the first hash slot of the client's keyspace
   std::string eviction_policy = {};  // maxmemory-policy; empty if it is unknown
   std::array<kv::KeyspaceUsage, redis::kDatabaseCount> usage = {};  // indexed by database
 };
@@ -203,6 +204,10 @@ void add_replication(const InfoSources& sources, InfoWriter& writer) {
   }
   writer.line("connected_slaves", sources.replica_count);
   writer.line("master_repl_offset", uint64_t{0});
+  if (sources.context.leader_uptime) {
+    const Duration uptime = sources.context.leader_uptime(sources.first_group);
+    writer.line("quorate_leader_uptime_in_seconds", static_cast<uint64_t>(uptime.millis() / 1'000));
+  }
 }
 
 // The server has no child processes, so their CPU time is zero.
@@ -320,7 +325,8 @@ void collect_and_reply(const ReplyTarget& target, bool counts_keys,
                             context.has_majority(client.keyspace()),
                             context.kv.is_volatile(client.keyspace()),
                             client.connection().port(),
-                            live_replicas(client).size()};
+                            live_replicas(client).size(),
+                            context.kv.group_of_slot(client.keyspace(), 0)};
   WhenAll<InfoSources> all(sources);
   counts_keys = counts_keys && sources.has_majority && client.login().has_grant();
   if (counts_keys) {
