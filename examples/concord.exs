@@ -87,15 +87,24 @@ defmodule Concord do
   @doc "Reads page by page, so it is no snapshot. It skips the values of other clients."
   def get_all_with_ttl(options \\ []), do: scan("0", %{}, options)
 
-  @doc "In :cluster, it returns the leader's address and the node's lag in milliseconds."
+  @doc """
+  In :cluster, it returns :healthy, the address of the :leader, the node's :replication_lag in
+  milliseconds, and :leader_uptime in seconds. If the cluster cannot serve a read, it returns an error.
+  """
   def status(options \\ []) do
     with {:ok, size} <- call(["DBSIZE"], options),
-         {:ok, info} <- call(["INFO", "memory"], options),
+         {:ok, info} <- call(["INFO", "memory", "replication"], options),
          {:ok, [[_, _, leader | _] | _]} <- call(["KV.SLOTS"], options),
          {:ok, [_, _, lag]} <- call(~w(READ EVENTUAL KV.SCAN COUNT 1 NOVALUE), options) do
-      [_, bytes] = Regex.run(~r/^used_memory:(\d+)/m, info)
-      words = div(String.to_integer(bytes), :erlang.system_info(:wordsize))
-      cluster = %{healthy: true, leader: address(leader), replication_lag: if(lag >= 0, do: lag)}
+      words = div(info_number(info, "used_memory"), :erlang.system_info(:wordsize))
+
+      cluster = %{
+        healthy: true,
+        leader: address(leader),
+        replication_lag: if(lag >= 0, do: lag),
+        leader_uptime: info_number(info, "quorate_leader_uptime_in_seconds")
+      }
+
       {:ok, %{cluster: cluster, storage: %{size: size, memory: words}, node: node()}}
     end
   end
@@ -106,6 +115,11 @@ defmodule Concord do
       addresses = for [_, _ | nodes] <- ranges, node <- nodes, uniq: true, do: address(node)
       {:ok, for(address <- Enum.sort(addresses), do: {:concord_cluster, String.to_atom(address)})}
     end
+  end
+
+  # Returns nil if the node's release does not have the field.
+  defp info_number(info, field) do
+    with [_, digits] <- Regex.run(~r/^#{field}:(\d+)/m, info), do: String.to_integer(digits)
   end
 
   defp address([host, port | _]), do: "#{host}:#{port}"

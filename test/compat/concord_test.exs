@@ -137,6 +137,24 @@ defmodule ConcordTest do
     socket
   end
 
+  test "the health check of the reference reports a leader, or an outage" do
+    [_, code] = Regex.run(~r/```elixir\n(.*?)```/s, File.read!("docs/reference/switching.md"))
+    [{check, _}] = Code.compile_string(code)
+    assert %{healthy: true, leader: leader, uptime: uptime} = check.check_health()
+    assert leader == System.fetch_env!("EXPECTED_LEADER") and is_integer(uptime)
+
+    System.put_env("QUORATE_TOKEN", "new connections")
+    nodes = System.fetch_env!("CONCORD_NODES")
+    System.put_env("CONCORD_NODES", "127.0.0.1:1")
+
+    on_exit(fn ->
+      System.delete_env("QUORATE_TOKEN")
+      System.put_env("CONCORD_NODES", nodes)
+    end)
+
+    assert %{healthy: false} = check.check_health()
+  end
+
   test "the status names the leader" do
     assert {:ok, %{cluster: cluster, storage: storage}} = Concord.status()
     assert cluster.leader == System.fetch_env!("EXPECTED_LEADER") and storage.size > 0
