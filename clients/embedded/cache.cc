@@ -200,7 +200,7 @@ Result<uint64_t> Cache::invalidate(std::string_view prefix) {
   return state_->call<uint64_t>(cached::Invalidate{state_->name, prefix}, {}, count_of);
 }
 
-Result<std::vector<CacheUsage>> Cache::stats() {
+Result<std::vector<CacheUsage>> Cache::info() {
   return state_->call<std::vector<CacheUsage>>(
       cached::Info{state_->name}, {}, [](const cached::RegionInfo& region) {
         std::vector<CacheUsage> nodes;

@@ -91,7 +91,7 @@ TEST_F(EmbeddedCache, every_cache_operation_is_supported) {
   EXPECT_EQ(*cache.delete_many({"q", "a", "none"}), 2u);
   EXPECT_TRUE(cache.get_many({})->empty());
 
-  const std::vector<CacheUsage> nodes = *cache.stats();
+  const std::vector<CacheUsage> nodes = *cache.info();
   ASSERT_EQ(nodes.size(), 3u);
   uint64_t messages = 0;
   for (const CacheUsage& node : nodes) {

@@ -85,7 +85,7 @@ class Cache {
   Result<uint64_t> invalidate(std::string_view prefix);
 
   // Returns the statistics of this region for each node.
-  [[nodiscard]] Result<std::vector<CacheUsage>> stats();
+  [[nodiscard]] Result<std::vector<CacheUsage>> info();
   // Returns the cached value. On a miss, calls `load` and stores its result. If several callers in
   // the cluster miss at the same time, only one of them runs `load`, and the others wait for it.
   // If `load` fails or throws, the next caller can load the key immediately.
