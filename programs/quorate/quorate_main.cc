@@ -301,7 +301,7 @@ int unknown_command(const std::string& name) {
         top_level_commands(), [group](const TopLevelCommand& each) { return each.name == group; });
     const std::string_view intended = quorate::cli::intended_command(name, command->commands);
     if (!intended.empty()) {
-      suggestion = str_format("{} {}", group, intended);
+      suggestion = quorate::str_format("{} {}", group, intended);
     }
   }
   if (name == "run") {
