@@ -64,7 +64,7 @@ Result<json::array> grants_of(const Arguments& arguments) {
 }
 
 std::string format_grant(const json::object& grant) {
-  const std::string out = join(get_list(grant, "rights"), "+", [](const json::value& right) {
+  std::string out = join(get_list(grant, "rights"), "+", [](const json::value& right) {
     return right.is_string() ? std::string(right.get_string()) : json::serialize(right);
   });
   const std::string service = get_bytes(grant, "service");
@@ -105,7 +105,7 @@ Result<json::array> fetch_principals(CommandContext& context, std::string_view k
     RETURN_IF_ERROR(response);
     const json::object page = response_object(response);
     const json::array& names = get_list(page, kind);
-    principals.append_range(names);
+    principals.insert(principals.end(), names.begin(), names.end());
     if (names.empty() || !get_flag(page, "more")) {
       return principals;
     }
