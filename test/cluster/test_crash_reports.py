@@ -40,7 +40,8 @@ def test_the_crash_of_a_thread_that_blocks_all_signals_is_reported(directory):
     with Cluster(directory, count=1, settings={"loop.io_threads": 1}) as cluster:
         node = cluster.start().nodes[1]
         threads = pathlib.Path(f"/proc/{node.process.pid}/task").iterdir()
-        report = crash(node, signal.SIGBUS, max(int(thread.name) for thread in threads))
+        (thread,) = (each for each in threads if (each / "comm").read_text() == "quorate-io-0\n")
+        report = crash(node, signal.SIGBUS, int(thread.name))
         assert "#1 " in report and "server_main" not in report, report
 
 

@@ -218,11 +218,11 @@ def test_a_flood_of_requests_neither_fills_the_audit_log_nor_hides_a_flush(tmp_p
         node = cluster.nodes[1]
         node.start()
         cluster.wait(lambda: "" if node.ready() else "the node is not ready")
-        token = token_of(node, "flood", "--grant", "writer:kv:")
+        token = token_of(node, "flood", "--grant", "admin")
         client = redis.Redis(port=node.resp, password=token, socket_timeout=60)
         batch = client.pipeline(transaction=False)
         for number in range(5_000):
-            batch.execute_command("CACHE.INVALIDATE", number, "prefix")
+            batch.execute_command("QUEUE.DROP", number)
         batch.flushall().execute(raise_on_error=False)
         lines = [
             line["action"]
@@ -274,7 +274,6 @@ def test_reading_the_data_through_the_backup_routes_is_audited(node, tmp_path):
     token = token_of(node, "copier", "--grant", "admin")
     there = ["--token", token, "--node", f"127.0.0.1:{node.http}"]
     began = time.time()
-    subprocess.run([BINARY, "backup", tmp_path / "all.qb", *there], check=True, timeout=120)
     with httpx.Client(
         base_url=f"http://127.0.0.1:{node.http}/cluster/backup",
         headers={"Authorization": f"Bearer {token}"},
@@ -283,6 +282,7 @@ def test_reading_the_data_through_the_backup_routes_is_audited(node, tmp_path):
         last = client.get("/position").json()["indexes"][0]
         for _ in range(20):
             client.get(f"/log?group=0&after={last - 1}&through={last}").raise_for_status()
+    subprocess.run([BINARY, "backup", tmp_path / "all.qb", *there], check=True, timeout=120)
     served = audited(node, "copier", "served")
     routes = [
         "POST /cluster/backup/open",
