@@ -429,8 +429,9 @@ void Table::patch(LookupHint& hint, const RecordPatch& change) {
 }
 
 // One transaction may patch more cold records than fit into memory, and spill() cannot run during
-// it. So above the memory limit, each record displaces the one that was thawed before it. That
-// happens only once to a record, or a series of small changes would rewrite it each time.
+// it. So above the memory limit, each record displaces the one that was thawed before it. The
+// first few records that return a second time stay, so that small changes of two large records in
+// turn do not rewrite them each time.
 void Table::thaw(LookupHint& hint) {
   const ColdStub stub = stub_at(hint.path_.found);
   hint.path_.found = replace(hint, {cold_->read(stub), {}});
@@ -442,7 +443,8 @@ void Table::thaw(LookupHint& hint) {
   }
   thawed_.bytes += stub.record_bytes;
   std::optional<std::string> previous_key;
-  if (stub.address < thawed_.first_new_address) {
+  constexpr uint64_t kExemptBytesMax = 4 * kRecordBytesMax;
+  if (stub.address < thawed_.first_new_address || thawed_.bytes > kExemptBytesMax) {
     previous_key = std::exchange(thawed_.last_key, std::string(hint.key_));
   }
   const TableSpillBudget& budget = spill_disk_->table_budget();
