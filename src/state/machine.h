@@ -203,7 +203,7 @@ class SnapshotSource {
   virtual bool next(size_t bytes_target, std::string& out) = 0;
 };
 
-// What a query keeps between its attempts; see AnyMachine::try_query(). If each attempt only began
+// The state of a query between its attempts; see AnyMachine::try_query(). If each attempt began
 // again, a query of many cold records would take quadratic time.
 struct ColdReadProgress {
   // The query may return stale data, so it must not depend on a leader.

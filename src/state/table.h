@@ -209,7 +209,7 @@ class Table {
   void enable_spilling(SpillDisk& disk, const SpillPolicy& policy);
   // Starts to track which records are in frequent use. That costs 64 KiB, and time in each lookup.
   void track_use();
-  // Which of the spillable records may leave. Each scope includes the ones before it.
+  // Selects the spillable records that may leave. Each scope includes the ones before it.
   enum class SpillScope : uint8_t {
     kIdle,      // those that the policy accepts, unless they are in frequent use
     kAccepted,  // all that the policy accepts
