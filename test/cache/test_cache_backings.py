@@ -489,7 +489,7 @@ def test_wrong_settings_are_refused(shared):
     for settings in (
         {"backing": "redis"},
         {"backing": "redis", "redis": "localhost"},
-        {"backing": "none", "write_back": "1s"},
+        {"backing": "none", "write_back": 1},
         {"backing": "disk"},
     ):
         with pytest.raises(quorate.Error):

@@ -10,6 +10,7 @@ import asyncio
 import contextvars
 import os
 import socket
+import sys
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
@@ -121,8 +122,10 @@ def run[T](work: Work[T], undo: Undo[T] | None = None) -> T:
     job = _Job(work, undo)
     try:
         job.start()
-        if threading.current_thread() is _loop().thread:  # the garbage collector can run anywhere
-            raise RuntimeError("a finalizer in the lease thread cannot wait for a lock operation")
+        # The garbage collector may close a generator that holds a lock: in any thread, and also
+        # when the interpreter has already stopped the lease thread.
+        if threading.current_thread() is _loop().thread or sys.is_finalizing():
+            raise RuntimeError("this finalizer cannot wait for the lease thread")
         return job.result.result()
     except BaseException:
         job.abandon()

@@ -114,18 +114,21 @@ class Transport:
         while self.close_count == close_count:
             node = self._route.node
             try:
-                for line in self._stream(node, watch.next_call()):
-                    for event in watch.events_of(line):
-                        yield event
-                        if self.close_count != close_count:
-                            return
-                    watchdog.reset()
+                for event in self._events(node, watch, watchdog):
+                    yield event
+                    if self.close_count != close_count:
+                        return
             except (ConnectionLost, Unavailable) as error:
                 if self.close_count != close_count:
                     return
                 watchdog.failed(error)
             self._route.leave(node)
             time.sleep(0.05)
+
+    def _events[T](self, node: Node, watch: Watch[T], watchdog: Watchdog) -> Iterator[T]:
+        for line in self._stream(node, watch.next_call()):
+            watchdog.reset()
+            yield from watch.events_of(line)
 
     def _stream(self, node: Node, call: Call[Any]) -> Iterator[Any]:
         close_count, timeout = self.close_count, self._settings.attempt_timeout
