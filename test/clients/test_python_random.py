@@ -10,6 +10,7 @@ import threading
 import time
 
 from locking import nodes_of, quorate
+from waiting import wait_until
 
 from quorate import aio  # locking.py sets sys.path  # isort: skip
 
@@ -127,8 +128,8 @@ def disrupt(cluster, history, count, stop):
         time.sleep(chosen.random() * 3)
         resume()
     kinds = ("acquired", "stale write", "swapped", "cancelled", "closed")
-    while not stop.is_set() and min(history.events[kind] for kind in kinds) < 5:
-        time.sleep(0.1)
+    # A leaked lock stops the progress.
+    wait_until(lambda: stop.is_set() or all(history.events[kind] >= 5 for kind in kinds))
     stop.set()
 
 
@@ -144,7 +145,7 @@ def test_locks_fences_and_conditions_hold_while_nodes_are_killed_and_paused(clus
                         asyncio.to_thread(lock_in_thread, blocking, history, seed, stop)
                         for seed in range(2)
                     ),
-                    asyncio.to_thread(disrupt, cluster, history, rounds(6), stop),
+                    asyncio.to_thread(disrupt, cluster, history, 2 * rounds(3), stop),
                 )
             finally:
                 stop.set()

@@ -181,10 +181,10 @@ def runs(db, nodes):
         run.submit(quorate.command("true"), last=True)
         assert (run.info().priority, run.info().weight) == (7, 3)
         assert names(tasks.runs(which="running")) == ["nightly"] and not tasks.runs("x")
-        assert run.cancel_tasks([]) == 0 and run.cancel_tasks([2]) == 1
-        assert run.cancel() == 1 and run.wait().outcome == "cancelled"
+        assert run.cancel([]) == 0 and run.cancel([2]) == 1
+        assert run.cancel_all() == 1 and run.wait().outcome == "cancelled"
         assert len(list(run.results())) == len(list(run.follow())) == 2
-        assert run.retry([1]).cancel() == 1
+        assert run.retry([1]).cancel_all() == 1
         run.delete()
         assert httpx.put(
             f"http://{nodes[0]}/v1/workers/w", json={"pool": "mine", "lease": "5m"}

@@ -117,7 +117,7 @@ def test_the_async_client_submits_awaits_and_cancels_runs(shared, workers):
             await run.submit(shell("true"))
             with pytest.raises(quorate.TimedOut):
                 await run.wait(timeout=0.1)
-            assert await run.cancel(reason="enough") in (0, 1)
+            assert await run.cancel_all(reason="enough") in (0, 1)
             assert (await run.wait()).outcome == "cancelled"
             assert len(await tasks.workers()) >= 2
 
@@ -426,5 +426,5 @@ def test_a_cluster_that_is_killed_whole_keeps_its_runs(cluster):
         info = run.info()
         assert (info.tasks, info.counts.waiting, info.priority) == (3000, 3000, 7)
         assert len(list(run.results("running"))) == 0 and len(list(run.results())) == 3000
-        assert run.cancel() == 3000
+        assert run.cancel_all() == 3000
         assert run.wait(timeout=60).counts.cancelled == 3000

@@ -92,11 +92,11 @@ class Run:
         self._send(self._calls.configure(self._name, options))
         self._options = {**self._options, **options}
 
-    def cancel(self, *, reason: str = "") -> int:
+    def cancel_all(self, *, reason: str = "") -> int:
         """Cancels the whole run. Returns the number of tasks that had not ended."""
         return self._send(self._calls.cancel(self._name, [], reason))
 
-    def cancel_tasks(self, numbers: Iterable[int], *, reason: str = "") -> int:
+    def cancel(self, numbers: Iterable[int], *, reason: str = "") -> int:
         """Cancels these tasks. Returns how many of them had not ended."""
         numbers = as_list(numbers, "numbers")
         return self._send(self._calls.cancel(self._name, numbers, reason)) if numbers else 0

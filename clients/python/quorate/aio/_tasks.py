@@ -88,10 +88,10 @@ class Run:
         await self._send(self._calls.configure(self._name, options))
         self._options = {**self._options, **options}
 
-    async def cancel(self, *, reason: str = "") -> int:
+    async def cancel_all(self, *, reason: str = "") -> int:
         return await self._send(self._calls.cancel(self._name, [], reason))
 
-    async def cancel_tasks(self, numbers: Iterable[int], *, reason: str = "") -> int:
+    async def cancel(self, numbers: Iterable[int], *, reason: str = "") -> int:
         numbers = as_list(numbers, "numbers")
         return await self._send(self._calls.cancel(self._name, numbers, reason)) if numbers else 0
 
