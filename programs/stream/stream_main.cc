@@ -228,7 +228,7 @@ std::string parse_options(const std::vector<std::string>& args, Options& options
       *string_option->second = value;
     } else if (!quorate::parse_whole_number(value, *number_option->second) ||
                *number_option->second == 0) {
-      return str_format("{} must be a number above 0, not {}", args[i - 1], value);
+      return quorate::str_format("{} must be a number above 0, not {}", args[i - 1], value);
     }
   }
   options.drop_state = quorate::service::stream::with_kept_steps(options.drop_state, keep_state);
@@ -314,7 +314,7 @@ int run_worker(quorate::stream::WorkerOptions options) {
   if (options.name.empty()) {
     char host[256] = {};
     (void)::gethostname(host, sizeof(host) - 1);
-    options.name = str_format("{}-{}", host, ::getpid());
+    options.name = quorate::str_format("{}-{}", host, ::getpid());
   }
   const quorate::system::GracefulStop stop;
   const auto worker = quorate::stream::Worker::make(options);

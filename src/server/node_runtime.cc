@@ -109,6 +109,13 @@ std::string advertised_address(const std::optional<Address>& advertise_address,
   return Address{listen.host, port}.text();
 }
 
+Result<std::unique_ptr<os::Disk>> open_data_directory(const Config& config, os::Loop& loop) {
+  os::Disk::Options options;
+  options.engine = config.disk_engine == "plain" ? os::Disk::EngineKind::kBlocking
+                                                 : os::Disk::EngineKind::kUring;
+  return os::Disk::open(loop, config.data, options);
+}
+
 // The certificate that the listeners present to clients, and the CA that must have signed client
 // certificates if those are required.
 listener::TlsFiles client_tls(const Config& config) {
@@ -397,10 +404,7 @@ void NodeRuntime::open_spill_files() {
 
 Status NodeRuntime::open_node() {
   const Instant started_at = clock_.now();
-  os::Disk::Options disk;
-  disk.engine = config_.disk_engine == "plain" ? os::Disk::EngineKind::kBlocking
-                                               : os::Disk::EngineKind::kUring;
-  Result<std::unique_ptr<os::Disk>> opened_disk = os::Disk::open(*loop_, config_.data, disk);
+  Result<std::unique_ptr<os::Disk>> opened_disk = open_data_directory(config_, *loop_);
   RETURN_IF_ERROR(opened_disk);
   disk_ = std::move(*opened_disk);
   // A directory that this release refuses must stay unchanged, and the next steps write to it.

@@ -151,7 +151,7 @@ LinearizabilityResult LinearizationSearch::run() {
       points.push_back({history_[i].end, true, i});
     }
   }
-  std::ranges::sort(points);
+  std::sort(points.begin(), points.end());
   LinearizabilityResult verdict;
   for (const CallOrReturn& point : points) {
     const bool within_limits = point.is_return ? finish(point.op) : start(point.op);
