@@ -58,10 +58,16 @@ std::string audit_action(std::string_view method, std::string_view target) {
   return std::string(method).append(" ").append(target.substr(0, target.find('?')));
 }
 
+// The keyspace is not resolved yet. Its name is cut before the first byte that JSON would escape,
+// so that an invalid name takes no more of the log than a valid one.
 std::string destructive_audit_action(const Request& request) {
-  const auto keyspace = query_or_header(request, "keyspace", "Quorate-Keyspace");
-  return audit_action(name_of(request.method), request.target) +
-         (keyspace ? " " + std::string(keyspace->substr(0, limits::kNameBytesMax)) : "");
+  std::string action = audit_action(name_of(request.method), request.target);
+  if (const auto keyspace = query_or_header(request, "keyspace", "Quorate-Keyspace")) {
+    const std::string_view name = keyspace->substr(0, limits::kNameBytesMax);
+    const auto is_escaped = [](char c) { return c < ' ' || c > '~' || c == '"' || c == '\\'; };
+    action.append(" ").append(name.begin(), std::ranges::find_if(name, is_escaped));
+  }
+  return action;
 }
 
 // Returns the outcome for the audit log of an administrative request. Its status alone does not

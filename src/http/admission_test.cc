@@ -132,6 +132,18 @@ TEST_F(HttpAdmission, an_invalid_destructive_request_is_not_audited_as_requested
   EXPECT_EQ(gate_.notes, "POST /wipe 400\n");
 }
 
+TEST_F(HttpAdmission, an_invalid_keyspace_name_does_not_inflate_the_audit_line) {
+  router_.add({.method = Method::kPost, .pattern = "/wipe", .is_destructive = true},
+              [](const Request&, Responder responder) { responder.send({}); });
+  options_.authenticator = &gate_;
+  Client client(start());
+  client.send(
+      "POST /wipe?keyspace=a%01%01%01 HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n\r\n");
+  EXPECT_TRUE(client.read_until("\r\n").starts_with("HTTP/1.1 200 "));
+  stop();
+  EXPECT_EQ(gate_.notes, "POST /wipe a requested\n");
+}
+
 TEST_F(HttpAdmission, a_change_that_fails_halfway_is_audited_as_requested) {
   router_.add({.method = Method::kPost, .pattern = "/nodes", .access = RouteAccess::kAdmin},
               [](const Request&, Responder responder) {

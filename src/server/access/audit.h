@@ -69,7 +69,11 @@ class AuditChain {
   void count_dropped() { ++dropped_; }
   void log_dropped();
   [[nodiscard]] AuditSyncJob begin_sync();
-  void set_failed() { failed_ = true; }
+  // Keeps the retired files, because the lines that record their removal may not be durable.
+  void set_failed() {
+    failed_ = true;
+    retired_paths_.clear();
+  }
 
   [[nodiscard]] uint64_t lines() const { return next_line_ - 1; }
   [[nodiscard]] const std::string& chain_hash() const { return chain_hash_; }
