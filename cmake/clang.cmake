@@ -1,4 +1,5 @@
-# The toolchain of the presets that need Clang. Debian has a current one only under a versioned name.
+# The toolchain of the presets that need Clang. Debian has a current one only under a versioned
+# name.
 find_program(CMAKE_CXX_COMPILER NAMES clang++-22 clang++ REQUIRED)
 
 # Clang would use the C++ library of the system's GCC, which may be too old.

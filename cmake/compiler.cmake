@@ -112,6 +112,11 @@ endif()
 find_program(QUORATE_MOLD mold)
 if(QUORATE_MOLD)
   add_link_options(-fuse-ld=mold)
+  # The mold of Debian 13 cannot read the script through which GCC 16 links libatomic. We do not
+  # need that library.
+  if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 16)
+    add_link_options(-fno-link-libatomic)
+  endif()
 endif()
 
 include_directories(src clients/include .)

@@ -1,4 +1,5 @@
-# Refuses a tool that is too old. An older CMake reads this file too, before cmake_minimum_required().
+# Refuses a tool that is too old. An older CMake reads this file too, because it is included
+# before cmake_minimum_required().
 function(quorate_require name found required)
   if(found VERSION_GREATER_EQUAL required)
     return()
