@@ -3,6 +3,7 @@ quorate_require(CMake ${CMAKE_VERSION} 4.4)
 cmake_minimum_required(VERSION 4.4)
 project(quorate VERSION 0.4.0 LANGUAGES CXX)
 quorate_require_compiler()
+set(Python3_FIND_VIRTUALENV STANDARD)  # prefer PATH to an active environment, which may be older
 find_package(Python3 REQUIRED COMPONENTS Interpreter)
 quorate_require(Python ${Python3_VERSION} 3.15)
 

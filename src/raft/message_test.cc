@@ -9,6 +9,7 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
+#include "base/text.h"
 #include "raft/config_change.h"
 #include "testing/seed.h"
 
@@ -88,15 +89,6 @@ Message any_message(Prng& random) {
           any_body(random)};
 }
 
-std::string hex_of(std::string_view bytes) {
-  std::string hex;
-  for (const char byte : bytes) {
-    constexpr char kDigits[] = "0123456789abcdef";
-    hex += {kDigits[static_cast<uint8_t>(byte) >> 4], kDigits[static_cast<uint8_t>(byte) & 15]};
-  }
-  return hex;
-}
-
 TEST(message_codec, every_message_round_trips) {
   Prng random(quorate::testing::seed(1));
   for (int i = 0; i < 20'000; ++i) {
@@ -138,10 +130,10 @@ TEST(message_codec, the_encoding_of_every_message_type_is_stable_across_releases
       {RepairRequest{Index(7), Index(8)}, "0e13040708"},
       {RepairAnswer{{entry}}, "0f810804010801030a03736574"},
   };
-  for (const auto& [body, hex] : rows) {
+  for (const auto& [body, expected] : rows) {
     std::string bytes;
     encode({NodeId(), NodeId(), Term(4), body}, bytes);
-    EXPECT_EQ(hex_of(bytes), hex);
+    EXPECT_EQ(hex(bytes), expected);
   }
 }
 

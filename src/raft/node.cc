@@ -19,8 +19,6 @@ template <class... Functions>
 struct Overloaded : Functions... {
   using Functions::operator()...;
 };
-template <class... Functions>
-Overloaded(Functions...) -> Overloaded<Functions...>;  // a deduction guide, for Clang 16
 
 constexpr Duration kChunkTimeoutMax = Duration::seconds(60);
 constexpr uint8_t kChunkDoublingsMax = 4;

@@ -63,8 +63,10 @@ def build_previous_release(*targets):
             ["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=True
         ).stdout
         subprocess.run(["tar", "-x"], input=archive, cwd=tree, check=True)
+    # Release 0.4.0 lacks this flag; cmake/compiler.cmake explains it.
+    environment = {**os.environ, "LDFLAGS": "-fno-link-libatomic"}
     for target in targets:
-        subprocess.run(["./dev", "build", target], cwd=tree, check=True)
+        subprocess.run(["./dev", "build", target], cwd=tree, env=environment, check=True)
     return tree / "build/release/quorate"
 
 
