@@ -36,6 +36,9 @@ std::vector<std::string> Client::nodes() const {
 }
 
 Pending<bool> Client::touch(std::string_view key, Duration ttl, const WriteOptions& options) {
+  if (Status status = wire::require_positive("ttl", ttl); !status.ok()) {
+    return wire::failed_call<bool>(std::move(status));
+  }
   const std::string millis = std::to_string(wire::round_up_to_millis(ttl).millis());
   return send_write<bool>(*core_, {"PEXPIRE", key, millis}, {key}, options, as_number<bool>);
 }

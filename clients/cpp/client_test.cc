@@ -331,6 +331,8 @@ TEST_F(ClusterTest, the_client_encodes_commands_and_decodes_their_replies) {
   EXPECT_EQ(client->put("none", "v", {.if_present = true}).wait().status().code(), Code::kNotFound);
   EXPECT_EQ(client->get("k").wait()->value, "v");
   EXPECT_EQ(client->get("none").wait().status().code(), Code::kNotFound);
+  EXPECT_EQ(client->touch("k", Duration()).wait().status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(client->touch_many({"k"}, Duration()).wait().status().code(), Code::kInvalidArgument);
   EXPECT_TRUE(*client->touch("k", Duration::seconds(100)).wait());
   const Result<Reply> ttl = client->read({"PTTL", "k"}).wait();
   EXPECT_GT(ttl->integer, 90'000);

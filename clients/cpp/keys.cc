@@ -275,6 +275,9 @@ Pending<uint64_t> Client::touch_many(const Keys& keys, Duration ttl, const Write
   if (keys.empty()) {
     return invalid_call<uint64_t>("the batch must not be empty");
   }
+  if (Status status = wire::require_positive("ttl", ttl); !status.ok()) {
+    return wire::failed_call<uint64_t>(std::move(status));
+  }
   const std::string millis = std::to_string(wire::round_up_to_millis(ttl).millis());
   Words words = {"KV.MTOUCH", millis};
   words.append_range(keys);

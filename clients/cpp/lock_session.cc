@@ -322,6 +322,8 @@ Status internal::LockSessionState::open_owner() {
 void internal::LockSessionState::close() {
   ASSERT(!is_embedded || !is_event_loop_thread(),
          "an embedded LockSession must not be destroyed in a callback");
+  ASSERT(std::this_thread::get_id() != renewer.get_id(),
+         "a LockSession must not be destroyed in its on_lost callback");
   {
     const std::lock_guard guard(mutex);
     is_stopping = true;

@@ -45,13 +45,9 @@ kv::ReadOptions read_options(const GetOptions& options) {
   return read;
 }
 
-// A TTL of zero or less expires the key at once.
 kv::Expiration expiration_of(std::optional<Duration> ttl) {
   if (!ttl) {
     return kv::Expiration();
-  }
-  if (*ttl <= Duration()) {
-    return kv::Expiration::until(Stamp::from_micros(0));
   }
   return kv::Expiration::with_ttl(wire::round_up_to_millis(*ttl));
 }
@@ -163,7 +159,8 @@ void Database::delete_key_async(std::string key, DeleteOptions options, Done<boo
 }
 
 void Database::touch_async(std::string key, Duration ttl, WriteOptions options, Done<bool> done) {
-  const Status validity = check_options(options);
+  const Status validity =
+      wire::first_error({wire::require_positive("ttl", ttl), check_options(options)});
   state_->run<bool>(validity, std::move(done),
                     [key = std::move(key), ttl, options = std::move(options)](
                         kv::Api& api, kv::KeyspaceId keyspace, Done<bool> callback) {
@@ -256,8 +253,10 @@ Result<uint64_t> Database::delete_many(Keys keys, WriteOptions options) {
 }
 
 Result<uint64_t> Database::touch_many(Keys keys, Duration ttl, WriteOptions options) {
+  const Status validity =
+      wire::first_error({wire::require_positive("ttl", ttl), check_options(options)});
   return state_->run_blocking<uint64_t>(
-      check_options(options), [&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
+      validity, [&](kv::Api& api, kv::KeyspaceId keyspace, Done<uint64_t> done) {
         api.touch_many({keyspace, expiration_of(ttl), views_of(keys)}, write_options(options),
                        adapt_callback<uint64_t>(std::move(done), kExtractCount));
       });

@@ -64,8 +64,9 @@ TEST_F(EmbeddedKeys, a_ttl_can_be_set_kept_and_removed) {
   EXPECT_TRUE(*database_->persist("k"));
   EXPECT_FALSE(*database_->persist("k")) << "it would not have ended";
   EXPECT_EQ(database_->get("k")->expires, std::nullopt);
-  EXPECT_TRUE(*database_->touch("k", Duration())) << "the time is over";
-  EXPECT_EQ(database_->get("k").status().code(), Code::kNotFound);
+  EXPECT_EQ(database_->touch("k", Duration()).status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(database_->touch_many({"k"}, Duration()).status().code(), Code::kInvalidArgument);
+  EXPECT_TRUE(database_->get("k").ok());
 }
 
 TEST_F(EmbeddedKeys, every_kind_of_write_is_applied_once_per_idempotency_key) {

@@ -48,6 +48,7 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
                            const ShouldGiveUp& should_give_up) override {
     const Clock::time_point end = Clock::now() + nanos(request.wait);
     bool is_retry = false;
+    bool may_be_granted = false;
     for (;;) {
       const Result<uint64_t> token = acquire_and_wait(request, is_retry, should_give_up);
       if (locks::is_idempotency_key_expired(token.status())) {
@@ -61,8 +62,14 @@ class EmbeddedLockBackend final : public locks::VerbLockBackend<EmbeddedLockBack
       const Code code = token.status().code();
       const bool is_transient = code == Code::kUnavailable || code == Code::kUnknownOutcome ||
                                 token.status().reason() == Reason::kOverloaded;
-      if (!is_transient || should_give_up() || Clock::now() >= end) {
+      if (!is_transient) {
         return token;
+      }
+      // A refused retry says nothing about the earlier attempts, which may have acquired the lock.
+      may_be_granted = may_be_granted || code == Code::kUnknownOutcome;
+      if (should_give_up() || Clock::now() >= end) {
+        return may_be_granted ? Status(Code::kUnknownOutcome, token.status().message())
+                              : token.status();
       }
       is_retry = true;
       std::this_thread::sleep_for(kRetryDelay);

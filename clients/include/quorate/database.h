@@ -77,7 +77,7 @@ class Database {
   [[nodiscard]] Result<Entry> get(std::string key, GetOptions options = {});
   // Returns true if the key existed.
   Result<bool> delete_key(std::string key, DeleteOptions options = {});
-  // Sets a new TTL. Returns true if the key existed. A TTL of zero or less expires it at once.
+  // Sets a new TTL. Returns true if the key existed.
   Result<bool> touch(std::string key, Duration ttl, WriteOptions options = {});
   // Removes the TTL. Returns true if the key had one.
   Result<bool> persist(std::string key, WriteOptions options = {});

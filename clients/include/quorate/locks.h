@@ -144,7 +144,9 @@ class LockSession {
   // does not count towards `timeout`.
   [[nodiscard]] static Result<std::unique_ptr<LockSession>> connect(const ClientOptions& cluster,
                                                                     LockSessionOptions options);
-  // Releases all its locks. An embedded session must not be destroyed in a callback.
+  // Releases all its locks. REQUIRES: no call on the session is in progress, so give `wait` a limit
+  // if another thread must be able to stop a waiter. It must not run in on_lost, nor, for an
+  // embedded session, in a callback.
   ~LockSession();
   LockSession(const LockSession&) = delete;
   LockSession& operator=(const LockSession&) = delete;
