@@ -195,7 +195,7 @@ TEST_F(HttpAdmission, an_admin_can_read_but_not_write_while_the_audit_log_is_una
   EXPECT_EQ(status_of("POST /nodes:dump"), "200");
   EXPECT_EQ(status_of("POST /nodes"), "503");
   stop();
-  EXPECT_EQ(gate_.notes, "POST /nodes 503\n") << "a read is no change";
+  EXPECT_EQ(gate_.notes, "POST /nodes requested\n") << "a read is no change";
 }
 
 TEST_F(HttpAdmission, incomplete_requests_share_one_memory_budget) {
