@@ -317,7 +317,7 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
         waiter.start()
         wait_for_blocked_clients(shared.nodes.values(), 1)
         with queue_of(shared, "parts") as other:
-            other.send("late", key="k7")
+            other.produce("late", key="k7")
         waiter.join(60)
         assert [message.text for message in got] == ["late"]
         assert run("delete", "parts").returncode == 1, "it has a message"
