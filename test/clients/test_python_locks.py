@@ -3,6 +3,7 @@
 
 import asyncio
 import contextvars
+import gc
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -13,7 +14,7 @@ from cluster import STEADY, Cluster
 from locking import nodes_of, quorate
 from waiting import wait_until
 
-from quorate import aio  # locking.py sets sys.path  # isort: skip
+from quorate import _lease_thread, _lock_owner, aio  # locking.py sets sys.path  # isort: skip
 
 # No lease expires during a test, so a lock is free only if it was released.
 LONG = {"timeout": 60, "lock_lease": 3600}
@@ -179,3 +180,122 @@ def test_an_unused_owner_is_closed(db):
     with db.lock("unused"):
         pass
     wait_until(lambda: not db._owners._owners)
+
+
+def is_held(observer, name):
+    gc.collect()
+    return bool(list(observer.locks(name)))
+
+
+def test_an_election_admits_one_thread_and_resigns_after_its_outermost_block(observer):
+    with quorate.Election(observer, "nested") as election:
+        with pytest.raises(RuntimeError, match="another thread"):
+            in_thread(election.__enter__)
+        with election:
+            pass
+        assert election.is_leader and is_held(observer, "nested")
+    assert not is_held(observer, "nested")
+
+
+def test_an_election_admits_one_task_and_resigns_after_its_outermost_block(nodes):
+    async def work():
+        async with aio.LockSession(nodes, timeout=60, lease=3600) as session:
+            async with aio.Election(session, "nested-aio") as election:
+                with pytest.raises(RuntimeError, match="another thread"):
+                    await asyncio.create_task(election.__aenter__())
+                async with election:
+                    pass
+                assert election.is_leader
+            assert await election.leader() is None
+
+    run(work())
+
+
+def test_generators_that_share_a_lock_object_each_release_their_own_hold(db, observer):
+    lock = db.lock("generators", shared=True)
+
+    def dependency():
+        with lock as guard:
+            yield guard
+
+    requests = [dependency(), dependency()]
+    guards = [contextvars.Context().run(next, request) for request in requests]
+    contextvars.Context().run(next, requests[0], None)
+    assert [guard.lost for guard in guards] == [True, False]
+    contextvars.Context().run(next, requests[1], None)
+    assert not is_held(observer, "generators")
+
+
+def test_waiters_beyond_the_limits_stay_in_the_client_and_get_their_locks(
+    nodes, observer, monkeypatch
+):
+    monkeypatch.setattr(_lock_owner, "_WAITS_MAX", 3, raising=False)
+    monkeypatch.setattr(_lock_owner, "_WAITS_PER_LOCK_MAX", 2, raising=False)
+
+    async def use(db, name, wait=None):
+        async with db.lock(name, wait=wait):
+            pass
+
+    def waiters():
+        return sorted(lock.waiter_count for lock in observer.locks("limited/"))
+
+    async def work():
+        async with aio.Client(nodes, **LONG) as db:
+            async with db.lock("limited/0"), db.lock("limited/1"):
+                tasks = asyncio.gather(*(use(db, f"limited/{n // 10}") for n in range(20)))
+                while sum(waiters()) < 3:
+                    await asyncio.sleep(0.1)
+                await asyncio.create_task(use(db, "limited/free"))
+                with pytest.raises(quorate.LockBusy):
+                    await asyncio.create_task(use(db, "limited/0", wait=0.1))
+                await use(db, "limited/0")  # a re-entry
+                assert waiters() == [1, 2]
+            await tasks
+
+    run(work())
+
+
+def test_a_lock_that_nobody_can_release_is_released_and_a_reachable_one_is_kept(nodes, observer):
+    async def cancelled(lock):
+        await lock.acquire()
+        raise asyncio.CancelledError
+
+    with quorate.Client(nodes, timeout=60, lock_lease=9) as db:
+        db.lock("kept/thread").acquire()
+        kept = [
+            in_thread(db.lock("kept/guard").acquire),
+            quorate.LockSession(nodes, timeout=60, lease=9).acquire("kept/session"),
+        ]
+        lock = db.lock("abandoned/thread")
+        in_thread(lock.acquire)
+        task_lock = aio.Client(nodes, timeout=60, lock_lease=9).lock("abandoned/task")
+        with pytest.raises(asyncio.CancelledError):
+            asyncio.run(cancelled(task_lock))
+        quorate.LockSession(nodes, timeout=60, lease=9).acquire("abandoned/session")
+        wait_until(lambda: not is_held(observer, "abandoned/"))
+        assert len(list(observer.locks("kept/"))) == 3
+        for guard in kept:
+            guard.release()
+
+
+def test_a_block_that_a_signal_interrupts_at_its_entry_or_exit_keeps_no_lock(
+    nodes, observer, monkeypatch
+):
+    def interrupt_after(*arguments):
+        original(*arguments)
+        raise KeyboardInterrupt
+
+    def interrupt_before(*_):
+        raise KeyboardInterrupt
+
+    original = _lease_thread.run
+    with quorate.Client(nodes, timeout=60, lock_lease=9) as db:
+        with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+            patch.setattr(_lease_thread, "run", interrupt_after)
+            with db.lock("interrupted/entry"):
+                pass
+        with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+            with db.lock("interrupted/exit") as guard:
+                patch.setattr(_lease_thread, "run", interrupt_before)
+        wait_until(lambda: not is_held(observer, "interrupted/"))
+        assert guard.lost

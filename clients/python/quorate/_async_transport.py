@@ -226,21 +226,18 @@ class Transport:
             connection.close()
 
     async def _attempt(self, node: Node, call: Call[Any], timeout: float) -> Response:
-        connection, sent = self._idle_connection(node), False
+        connection = self._idle_connection(node)
         if connection is not None:
             try:
                 return await self._exchange(connection, call, timeout)
             except ConnectionLost as lost:
                 if call.is_sent_once or lost.silent:
                     raise
-                sent, call.may_split = lost.sent, False
+                call.note_loss(lost)
+                call.may_split = False
         # The server may have closed the idle connection, so try a new one. This is safe, because
         # the call is a read or has an idempotency key.
-        try:
-            return await self._exchange(await self._connect(node, timeout), call, timeout)
-        except ConnectionLost as lost:
-            lost.sent = lost.sent or sent
-            raise
+        return await self._exchange(await self._connect(node, timeout), call, timeout)
 
     def _idle_connection(self, node: Node) -> Connection | None:
         self._use_running_loop()

@@ -86,6 +86,7 @@ class Call[T]:
         "may_miss",
         "age",
         "may_split",
+        "may_have_executed",
     )
 
     def __init__(
@@ -114,6 +115,10 @@ class Call[T]:
         self.may_miss = False  # "no such key" is a normal response, not an error
         self.age = 0.0  # seconds since an earlier call with the same key was sent
         self.may_split = False  # a batch that no attempt has executed; see BatchRefused
+        self.may_have_executed = False  # an earlier attempt may have taken effect
+
+    def note_loss(self, lost: ConnectionLost) -> None:
+        self.may_have_executed |= lost.sent and not self.reads
 
 
 class BatchRefused(Exception):
@@ -205,7 +210,6 @@ class Retry:
         "_deadline",
         "_attempt_timeout",
         "_pause",
-        "_may_have_executed",
         "_last_error",
         "_attempt_min",
     )
@@ -218,7 +222,7 @@ class Retry:
         timeout = settings.timeout if timeout is None else timeout
         self._deadline, self._attempt_min = self._begun + timeout, min(_ATTEMPT_MIN, timeout / 4)
         self._pause = _PAUSE_FIRST
-        self._may_have_executed = False  # an earlier attempt may have taken effect
+        call.may_have_executed = False
         self._last_error: Error | None = None
         if call.age:
             call.headers["Idempotency-Age"] = str(int(call.age * 1000))
@@ -247,19 +251,19 @@ class Retry:
         self._route.leave(node)
         spare = self.spare_time()
         if spare <= 0:
-            raise UnknownOutcome(str(last)) if self._may_have_executed else last
+            raise UnknownOutcome(str(last)) if self._call.may_have_executed else last
         pause = min(self._pause * random.uniform(0.5, 1), spare)
         self._pause = min(self._pause * 2, _PAUSE_MAX)
         # The age lets the cluster reject a retry whose key it has forgotten, instead of applying it
         # twice. That is not needed if no attempt has had an effect.
-        if self._may_have_executed or self._call.age:
+        if self._call.may_have_executed or self._call.age:
             age = int((self._call.age + time.monotonic() + pause - self._begun) * 1000)
             self._call.headers["Idempotency-Age"] = str(age)
         return pause
 
     def final_error(self, error: Error) -> Error:
         """Returns the error to raise after an attempt that must not be retried."""
-        if self._may_have_executed and isinstance(error, _BEFORE_DEDUPLICATION):
+        if self._call.may_have_executed and isinstance(error, _BEFORE_DEDUPLICATION):
             return UnknownOutcome(str(error))
         return error
 
@@ -268,18 +272,18 @@ class Retry:
         last = self._last_error or Unavailable(
             f"{node}: {lost}", reason=None if lost.sent else "cannot_connect"
         )
-        self._may_have_executed = self._may_have_executed or (lost.sent and not self._call.reads)
+        self._call.note_loss(lost)
         if self._call.is_sent_once:
             self._route.leave(node)
-            raise UnknownOutcome(str(lost)) if self._may_have_executed else last from lost
+            raise UnknownOutcome(str(lost)) if self._call.may_have_executed else last from lost
         return last
 
     def _after_error(self, node: Node, response: Response) -> Error:
         last, retry = error_and_retry(response)
-        self._may_have_executed = self._may_have_executed or retry == "with_key"
+        self._call.may_have_executed |= retry == "with_key"
         if (
             self._call.may_split
-            and not self._may_have_executed
+            and not self._call.may_have_executed
             and not isinstance(last, (Unavailable, UnknownOutcome))
         ):
             raise BatchRefused from last

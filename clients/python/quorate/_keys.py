@@ -235,7 +235,7 @@ class Keys:
     ) -> Call[RateLimitResult]:
         body = {
             **put_bytes({}, "name", name),
-            **bucket,
+            **{field: positive(number, field) for field, number in bucket.items()},
             "period": positive_duration(period, "period"),
         }
         return self.write_json("rate_limit", body, _rate_limit_result)

@@ -2,13 +2,13 @@
 """The parts of the lock classes that the blocking and the asyncio client share."""
 
 import asyncio
-import contextlib
 import contextvars
 import functools
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
-from typing import Any, TypedDict
+from types import FrameType
+from typing import Any, Self, TypedDict
 
 from ._calls import ConnectionOptions, Settings
 from ._errors import LeaseLost
@@ -25,11 +25,17 @@ class _Caller:
     def __init__(self, runner: object) -> None:
         self.runner = weakref.ref(runner)
 
+    def has_ended(self) -> bool:
+        runner = self.runner()
+        if isinstance(runner, asyncio.Task):
+            return runner.done()
+        return runner not in threading.enumerate()
+
 
 _caller: contextvars.ContextVar[_Caller] = contextvars.ContextVar("quorate_caller")
 
 
-def current_caller() -> object:
+def current_caller() -> _Caller:
     try:
         task = asyncio.current_task()
     except RuntimeError:  # no event loop is running
@@ -44,9 +50,13 @@ def undo_grant(grant: Grant) -> None:
     grant.owner.release_in_background(grant)
 
 
+def undo_guard(guard: GuardBase) -> None:
+    undo_grant(guard._grant)
+
+
 class GuardBase(FenceSource):
     def __init__(self, grant: Grant) -> None:
-        self._grant, self._is_released = grant, False
+        self._grant, grant.guard = grant, weakref.ref(self)
 
     @property
     def token(self) -> int:
@@ -69,14 +79,20 @@ class GuardBase(FenceSource):
         if loss := self._grant.loss():
             raise loss
 
+    def _enter(self) -> Self:
+        """A `with` block refers to its guard. If the guard disappears before the release, a signal
+        has interrupted the entry or the exit of the block."""
+        self._grant.needs_guard = lambda: True
+        return self
+
     def _begin_release(self) -> Work[None] | None:
         """Marks the locks as released, and returns the work for the lease thread, if any. That work
         raises LeaseLost if a lock had been lost."""
         grant = self._grant
         if grant.owner.is_inherited:
             return None
-        was_released, loss = self._is_released, grant.loss()
-        grant.is_released = self._is_released = True
+        was_released, loss = grant.is_release_requested, grant.loss()
+        grant.is_released = grant.is_release_requested = True
 
         async def release() -> None:
             was_held = await grant.owner.release(grant)
@@ -90,38 +106,43 @@ class LockBase[Guard: GuardBase]:
     def __init__(self, owners: OwnerPool, request: LockRequest) -> None:
         self._owners, self._request = owners, request
         # These are in the order of acquisition. Single operations on a list are thread-safe.
-        self._acquired: list[Guard] = []  # by acquire()
-        self._entered: list[Guard] = []  # by `with`
+        self._acquired: list[Grant] = []  # by acquire()
+        self._entered: list[tuple[FrameType, Guard]] = []  # by a `with` statement in that frame
 
-    def _acquisition(self) -> Work[Grant]:
-        return functools.partial(self._owners.acquire, current_caller(), self._request)
+    def _acquisition(self, guard_type: type[Guard], *, is_block: bool) -> Work[Guard]:
+        """The lease thread creates the guard, because no signal can interrupt it there."""
+        caller = current_caller()
 
-    def _add_acquired(self, guard: Guard) -> Guard:
-        for released in [each for each in self._acquired.copy() if each._is_released]:
-            with contextlib.suppress(ValueError):  # another thread has removed it
-                self._acquired.remove(released)
-        self._acquired.append(guard)
-        return guard
+        async def acquire() -> Guard:
+            guard = guard_type(grant := await self._owners.acquire(caller, self._request))
+            if is_block:
+                return guard._enter()
+            grant.needs_guard = caller.has_ended
+            self._acquired = [each for each in self._acquired if not each.is_released] + [grant]
+            return guard
 
-    def _last_acquired(self) -> Guard:
-        own = [guard for guard in _of_caller(self._acquired) if not guard._is_released]
-        if not own:
-            raise RuntimeError("this thread or task has not acquired the lock")
-        return own[-1]
+        return acquire
 
-    def _pop_entered(self) -> Guard:
+    def _last_acquired(self) -> Grant:
+        caller = current_caller()
+        for grant in reversed(self._acquired):
+            if grant.caller is caller and not grant.is_release_requested:
+                return grant
+        raise RuntimeError("this thread or task has not acquired the lock")
+
+    def _pop_entered(self, frame: FrameType) -> Guard:
         """A `with` block in a generator may be left by another thread or task than the one that has
-        entered it."""
-        candidates = _of_caller(self._entered)[-1:] or self._entered.copy()
+        entered it, but its frame stays the same. An ExitStack changes the frame instead."""
+        entries, caller = self._entered.copy(), current_caller()
+        candidates = (
+            [entry for entry in entries if entry[0] is frame][-1:]
+            or [entry for entry in entries if entry[1]._grant.caller is caller][-1:]
+            or entries
+        )
         if len(candidates) != 1:
             raise RuntimeError("this thread or task has not entered the lock")
         self._entered.remove(candidates[0])
-        return candidates[0]
-
-
-def _of_caller[Guard: GuardBase](guards: list[Guard]) -> list[Guard]:
-    caller = current_caller()
-    return [guard for guard in guards.copy() if guard._grant.caller is caller]
+        return candidates[0][1]
 
 
 class OwnerOptions(TypedDict, total=False):
@@ -151,6 +172,7 @@ class SessionOwner:
         self._transports = Transports(settings, lease)
         self.owner = Owner(self._transports, LockDomain(options.get("domain", 0)), name)
         self.owner.on_lost = options.get("on_lost")
+        self.owner.session = weakref.ref(self)
 
     async def open(self) -> None:
         try:
@@ -179,6 +201,7 @@ class ElectionBase[Guard: GuardBase](FenceSource):
     def __init__(self, name: Text) -> None:
         self._name = name
         self._guard: Guard | None = None
+        self._depth = 0  # the number of nested `with` blocks
 
     @property
     def term(self) -> int | None:
@@ -198,6 +221,27 @@ class ElectionBase[Guard: GuardBase](FenceSource):
     def check(self) -> None:
         """Raises LeaseLost unless this candidate is the leader."""
         self._elected().check()
+
+    def _own_guard(self) -> Guard | None:
+        """Returns the guard of the last campaign, unless another thread or task still uses it."""
+        guard = self._guard
+        if guard is None or guard._grant.caller is current_caller():
+            return guard
+        if self._depth or not guard.lost:
+            raise RuntimeError(
+                "another thread or task leads with this Election: each needs its own Election and "
+                "LockSession"
+            )
+        return guard
+
+    def _leave_block(self) -> Guard | None:
+        """Returns the guard to release, if the outermost block ends."""
+        self._depth -= 1
+        return None if self._depth else self._pop_guard()
+
+    def _pop_guard(self) -> Guard | None:
+        guard, self._guard = self._guard, None
+        return guard
 
     def _elected(self) -> Guard:
         if (guard := self._guard) is None:

@@ -2,17 +2,21 @@
 """Owners of locks: their leases, and the protocol for acquiring and releasing.
 
 All coroutines run in the lease thread, so they need no mutex. Other threads only read the state of
-an Owner or a Grant, and set the flags `is_closed` and `is_released`.
+an Owner or a Grant, and set single attributes such as `is_closed` and `is_released`.
 """
 
 import asyncio
 import contextlib
 import copy
+import dataclasses
+import logging
+import math
 import os
 import socket
 import threading
 import time
 import uuid
+import weakref
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
@@ -21,12 +25,16 @@ from ._async_transport import Transport
 from ._calls import Settings, is_forgotten
 from ._errors import (
     AlreadyExists,
+    Deadlock,
     Error,
     LeaseLost,
     LockBusy,
     NotFound,
+    PermissionDenied,
     PreconditionFailed,
+    QuotaExceeded,
     ResourceExhausted,
+    Unauthenticated,
     Unavailable,
     UnknownOutcome,
 )
@@ -50,11 +58,23 @@ type Holds = dict[bytes, dict[str, Any]]
 type PendingRelease = Callable[[Transport], Awaitable[object]]
 
 # After these errors, the lock may still be held.
-_TRANSIENT = (Unavailable, UnknownOutcome, ResourceExhausted)
+_TRANSIENT = (Unavailable, UnknownOutcome, ResourceExhausted, Unauthenticated, PermissionDenied)
+# After these errors, an acquire may still be waiting or may have been granted.
+_UNDECIDED = (Unavailable, UnknownOutcome, LeaseLost, asyncio.CancelledError)
+# Only this message tells the end of a wait from the timeouts of an overloaded or leaderless node.
+_WAIT_TIMED_OUT = "the lock did not become free in time"
 # Seconds that a request may take in addition to its wait for the lock.
 _RESPONSE_TIME = 10.0
 # An OwnerPool keeps an unused owner for this many seconds. Opening one costs a write.
 _IDLE_TIME = 2.0
+# Each waiting request needs a descriptor, and a process without descriptors cannot renew leases. So
+# an OwnerPool limits its waiting requests, in total and for each lock.
+_WAITS_MAX = 128
+_WAITS_PER_LOCK_MAX = 8
+# Seconds between the attempts of a caller that _WAITS_MAX keeps from waiting in the cluster.
+_POLL_INTERVAL = 0.5
+
+_log = logging.getLogger("quorate")
 
 
 class Transports:
@@ -81,6 +101,11 @@ class Grant:
     ) -> None:
         self.owner, self.caller, self.request, self.tokens = owner, caller, request, tokens
         self.is_released = False
+        self.is_release_requested = False  # by the application
+        self.release_errors: list[Error] = []
+        self.guard: Callable[[], object] = lambda: None  # a weak reference
+        # This returns True if the application has no way to release the locks except the guard.
+        self.needs_guard: Callable[[], bool] = lambda: False
         self.broken: frozenset[bytes] = frozenset()  # as a renewal has revealed
         self.superseded: frozenset[bytes] = frozenset()  # a later grant has a larger token
 
@@ -115,6 +140,7 @@ class Owner:
         self._path = "/v1/lock-owners/" + segment(self.name, "the owner")
         self.on_lost: Callable[[], object] | None = None
         self.on_change: Callable[[Owner], object] = lambda _: None  # it may have become idle
+        self.session: Callable[[], object] | None = None  # a weak reference; None in a pool
         self.is_closed = False
         self._process, self._valid_until, self._has_joined = os.getpid(), 0.0, False
         self._grants: set[Grant] = set()
@@ -133,6 +159,10 @@ class Owner:
     def is_inherited(self) -> bool:
         """True in a forked child. The locks belong to the parent, which keeps renewing them."""
         return os.getpid() != self._process
+
+    @property
+    def has_grants(self) -> bool:
+        return bool(self._grants)
 
     @property
     def is_idle(self) -> bool:
@@ -203,6 +233,7 @@ class Owner:
             await asyncio.sleep(max(self._valid_until - now() - lease * 2 / 3, self._retry_pause()))
             if self._has_expired():
                 break
+            self._release_abandoned()
             sent_at = now()
             try:
                 renewed = await self._transports.renewals.send(
@@ -224,6 +255,20 @@ class Owner:
             self._valid_until = 0.0
             self._report_loss()
             self.on_change(self)
+
+    def _release_abandoned(self) -> None:
+        """Releases the locks that the application can no longer release, and completes the releases
+        that a signal has interrupted."""
+        for grant in list(self._grants):
+            if grant.is_released:
+                self.release_in_background(grant)
+            elif grant.guard() is None and grant.needs_guard():
+                _log.warning("releasing the abandoned locks %r", grant.request.names)
+                self.release_in_background(grant)
+        is_dropped = self.session is not None and self.session() is None
+        if is_dropped and all(grant.guard() is None for grant in self._grants):
+            _log.warning("closing the abandoned LockSession %s", self.name)
+            spawn(self.close()).add_done_callback(lambda _: self._transports.close())
 
     def _retry_pause(self) -> float:
         return min(self._transports.lease / 20, 1.0)
@@ -335,7 +380,11 @@ class Owner:
         attempt = _Acquisition(self.domain, self.name, request, self._counts)
         try:
             return await self._send_until_decided(attempt, time.monotonic() + request.wait)
-        except (Unavailable, UnknownOutcome, LeaseLost, asyncio.CancelledError) as error:
+        except (Error, asyncio.CancelledError) as error:
+            # The refusal of a retry, for example by a rate limit, says nothing about the original.
+            is_decided = not attempt.was_retried or isinstance(error, (LockBusy, Deadlock))
+            if is_decided and not isinstance(error, _UNDECIDED):
+                raise
             if isinstance(error, LeaseLost) and self.loss() is None:
                 self._valid_until = 0.0  # the cluster has ended the owner
             if attempt.may_have_executed:
@@ -360,9 +409,8 @@ class Owner:
                 return int((await self._transports.calls.send(call, timeout))["token"])
             except (PreconditionFailed, UnknownOutcome, Unavailable) as error:
                 left = deadline - time.monotonic()
-                if error.code == "timeout" or (
-                    error.reason == "lock_not_free" and not attempt.wait
-                ):
+                has_timed_out = error.code == "timeout" and _WAIT_TIMED_OUT in str(error)
+                if has_timed_out or (error.reason == "lock_not_free" and not attempt.wait):
                     if left < 1:
                         raise LockBusy(str(error), reason=error.reason) from None
                     attempt.restart(left)
@@ -375,6 +423,7 @@ class Owner:
                     raise
                 else:
                     is_retry, is_key_forgotten = True, is_key_forgotten or is_forgotten(error)
+                    attempt.was_retried = True
                     await asyncio.sleep(0.05)
         raise loss
 
@@ -390,7 +439,7 @@ class Owner:
             return 0
         if ticket:
             raise Unavailable("the wait has not ended yet")
-        raise LockBusy("the lock did not become free in time")
+        raise LockBusy(_WAIT_TIMED_OUT)
 
     async def _derive_outcome(self, attempt: _Acquisition, transport: Transport) -> tuple[int, int]:
         """Returns the token if the locks were granted, and the ticket if the owner still waits."""
@@ -405,8 +454,8 @@ class Owner:
         try:
             outcome = await transport.send(attempt.call(in_background=True))
             token, ticket = (outcome["token"], 0) if outcome["granted"] else (0, outcome["ticket"])
-        except UnknownOutcome as error:
-            if not is_forgotten(error):
+        except (UnknownOutcome, QuotaExceeded, PermissionDenied) as error:
+            if isinstance(error, UnknownOutcome) and not is_forgotten(error):
                 raise
             token, ticket = await self._derive_outcome(attempt, transport)
         if ticket:
@@ -429,11 +478,11 @@ class Owner:
     async def release(self, grant: Grant) -> bool:
         """Returns False if the cluster reports that the owner no longer held one of the locks. If
         no node responds, the release is completed in the background."""
-        errors = self._queue_release(grant)
+        self._queue_release(grant)
         if self._may_hold_locks() and not await self._flush(self._transports.calls):
             self._flush_in_background()
         self.on_change(self)
-        return not errors
+        return not grant.release_errors
 
     def release_in_background(self, grant: Grant) -> None:
         self._queue_release(grant)
@@ -444,17 +493,16 @@ class Owner:
         owner alive."""
         return self._has_joined or self.loss() is None
 
-    def _queue_release(self, grant: Grant) -> list[Error]:
-        """Returns a list to which the releases add the errors of the cluster."""
-        errors: list[Error] = []
+    def _queue_release(self, grant: Grant) -> None:
         grant.is_released = True
         if grant in self._grants:
             self._grants.remove(grant)
             self._counts -= Counter(dict.fromkeys(grant.tokens, grant.request.count))
             # A lost lock is not released, because a later grant of this owner may hold it again.
             for key in grant.tokens.keys() - grant.broken - grant.superseded:
-                self._pending.append(self._release_of(key, grant.request.count, errors))
-        return errors
+                self._pending.append(
+                    self._release_of(key, grant.request.count, grant.release_errors)
+                )
 
     def _release_of(
         self, name: Text, count: int, errors: list[Error] | None = None
@@ -515,7 +563,7 @@ class _Acquisition(AcquireAttempt):
         self, domain: LockDomain, owner: str, request: LockRequest, counts: Counter[bytes]
     ) -> None:
         super().__init__(domain, owner, request)
-        self.request, self.may_have_executed = request, False
+        self.request, self.may_have_executed, self.was_retried = request, False, False
         self._counts_before = {key: counts[key] for key in map(to_bytes, request.names)}
 
     def token_in(self, held: Holds) -> int:
@@ -534,6 +582,7 @@ class OwnerPool:
 
     def __init__(self, settings: Settings, lease: Duration) -> None:
         self._settings, self._lease = settings, lease
+        self._close_count = 0
         self._reset()
 
     def _reset(self) -> None:
@@ -542,19 +591,63 @@ class OwnerPool:
         self._by_caller: dict[object, Owner] = {}
         self._callers: dict[Owner, object] = {}
         self._idle: dict[Owner, asyncio.TimerHandle] = {}
+        self._waits = asyncio.Semaphore(_WAITS_MAX)
+        self._waits_by_lock = weakref.WeakValueDictionary[str, asyncio.Semaphore]()
 
     async def acquire(self, caller: object, request: LockRequest) -> Grant:
         if self._process != os.getpid():
             self._reset()
         owner = self._by_caller.get(caller)
+        if owner is not None and owner.has_grants and owner.loss() is None:
+            # This may be a re-entry or complete a deadlock, so it must not wait behind others here.
+            return await owner.acquire(caller, request)
+        deadline, close_count = time.monotonic() + request.wait, self._close_count
+        async with self._turn(request):
+            while True:
+                left = max(deadline - time.monotonic(), 0)
+                if left and not self._waits.locked():
+                    async with self._waits:
+                        return await self._acquire_first(caller, request, left, close_count)
+                try:
+                    return await self._acquire_first(caller, request, 0, close_count)
+                except LockBusy:
+                    if not left:
+                        raise
+                await asyncio.sleep(min(left, _POLL_INTERVAL))
+
+    @contextlib.asynccontextmanager
+    async def _turn(self, request: LockRequest) -> AsyncIterator[None]:
+        """Queues the callers of one lock. A caller whose wait runs out proceeds without a turn,
+        because only the cluster can tell a busy lock from an outage."""
+        turns = self._waits_by_lock.setdefault(request.path, asyncio.Semaphore(_WAITS_PER_LOCK_MAX))
+        with contextlib.ExitStack() as stack:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(None if request.wait == math.inf else request.wait):
+                    await turns.acquire()
+                    stack.callback(turns.release)
+            yield
+
+    async def _acquire_first(
+        self, caller: object, request: LockRequest, wait: float, close_count: int
+    ) -> Grant:
+        """Acquires for a caller that holds no lock, and therefore has no lease to lose."""
+        if close_count != self._close_count:
+            raise LeaseLost("the client was closed")
+        owner = self._by_caller.get(caller)
         if owner is None or owner.loss() is not None:
             owner = await self._unused_owner()
             self._by_caller[caller], self._callers[owner] = owner, caller
-        return await owner.acquire(caller, request)
+        try:
+            return await owner.acquire(caller, dataclasses.replace(request, wait=wait))
+        except LeaseLost as error:
+            if close_count != self._close_count:
+                raise
+            raise Unavailable(f"the wait for the lock was interrupted: {error}") from error
 
     def mark_closed(self) -> bool:
         """Makes all grants report their loss. Returns True if close() has something to do. Any
         thread may call it."""
+        self._close_count += 1
         owners = [owner for owner in self._owners.copy() if not owner.is_inherited]
         for owner in owners:
             owner.is_closed = True

@@ -2,6 +2,7 @@
 """Locks, sessions and recipes for threads. The asyncio version is aio/_locks.py."""
 
 import contextlib
+import sys
 from collections.abc import Generator, Iterable, Iterator
 from typing import Self, Unpack
 
@@ -18,6 +19,7 @@ from ._lock_guards import (
     SessionOwner,
     connection_options,
     undo_grant,
+    undo_guard,
 )
 from ._lock_owner import Owner
 from ._nodes import Nodes
@@ -35,7 +37,7 @@ class LockGuard(GuardBase):
             lease_thread.run(work)
 
     def __enter__(self) -> Self:
-        return self
+        return self._enter()
 
     def __exit__(self, kind: object, *_: object) -> None:
         """An exception of the block takes precedence over LeaseLost."""
@@ -55,21 +57,25 @@ class Lock(LockBase[LockGuard]):
     """
 
     def acquire(self) -> LockGuard:
-        return self._add_acquired(self._new_guard())
+        """Acquires the lock for the calling thread. If that thread exits and nothing refers to the
+        guard, the lock is released. Do not call it through run_in_executor(): two tasks may get the
+        same thread, and then both hold the lock. Use quorate.aio instead."""
+        return self._new_guard(is_block=False)
 
     def release(self) -> None:
         """Undoes the last acquire() of this thread; see LockGuard.release()."""
-        self._last_acquired().release()
+        LockGuard(self._last_acquired()).release()
 
     def __enter__(self) -> LockGuard:
-        self._entered.append(guard := self._new_guard())
+        frame = sys._getframe(1)
+        self._entered.append((frame, guard := self._new_guard(is_block=True)))
         return guard
 
     def __exit__(self, kind: object, *_: object) -> None:
-        self._pop_entered().__exit__(kind)
+        self._pop_entered(sys._getframe(1)).__exit__(kind)
 
-    def _new_guard(self) -> LockGuard:
-        return LockGuard(lease_thread.run(self._acquisition(), undo_grant))
+    def _new_guard(self, *, is_block: bool) -> LockGuard:
+        return lease_thread.run(self._acquisition(LockGuard, is_block=is_block), undo_guard)
 
 
 class LockSession(Connected):
@@ -201,7 +207,8 @@ class Semaphore:
 class Election(ElectionBase[LockGuard]):
     """Elects one leader among several candidates: the one that holds the lock. Its token is its
     term. A leader should write with fence=election, so that its writes fail once it is deposed. A
-    `with` block waits to be elected, and raises LeaseLost at its end if the leader was deposed."""
+    `with` block waits to be elected, and raises LeaseLost at its end if the leader was deposed.
+    Blocks may be nested. While one thread leads, another that campaigns gets a RuntimeError."""
 
     def __init__(self, session: LockSession, name: Text) -> None:
         super().__init__(name)
@@ -210,15 +217,18 @@ class Election(ElectionBase[LockGuard]):
     def campaign(self, *, wait: Duration | None = None) -> int:
         """Waits to be elected and returns the term. A leader that calls it again keeps its term."""
         request = lock_request(self._name, False, wait)
-        if (term := self.term) is not None:
-            return term
-        self.resign()
-        self._guard = self._session._acquire(request)
-        return self._guard.token
+        if (guard := self._own_guard()) is not None:
+            if not guard.lost:
+                return guard.token
+            with contextlib.suppress(LeaseLost):
+                guard.release()
+        self._guard = guard = self._session._acquire(request)
+        return guard.token
 
     def resign(self) -> None:
-        with contextlib.suppress(LeaseLost):
-            self.__exit__(None)
+        if (guard := self._pop_guard()) is not None:
+            with contextlib.suppress(LeaseLost):
+                guard.release()
 
     def leader(self) -> LockHolder | None:
         """Returns the current leader, whose token is its term, or None."""
@@ -229,9 +239,9 @@ class Election(ElectionBase[LockGuard]):
 
     def __enter__(self) -> Self:
         self.campaign()
+        self._depth += 1
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:
-        guard, self._guard = self._guard, None
-        if guard is not None:
+        if (guard := self._leave_block()) is not None:
             guard.__exit__(kind)

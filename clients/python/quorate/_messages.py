@@ -239,7 +239,7 @@ def selects_partition(message: Text | NewMessage) -> bool:
 
 
 def _only_dead(dead: bool) -> Query:
-    return {"dead": "true"} if dead else {}
+    return {"dead": "true"} if flag(dead, "dead") else {}
 
 
 def _count(response: Response) -> int:

@@ -197,7 +197,9 @@ def condition_fields(condition: Condition) -> dict[str, Any]:
             put_bytes(fields, name, cast(Text, value))
         elif name in ("if_version", "if_modified"):
             fields[name] = integer(value, name)
-        elif name != "fence" and flag(value, name):
+        elif name != "fence":
+            if not flag(value, name):
+                raise ValueError(f"{name} must be True; omit it for an unconditional write")
             fields[name] = True
     if len(fields) > 1:
         raise ValueError("a write must have at most one condition")

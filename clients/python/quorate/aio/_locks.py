@@ -2,6 +2,7 @@
 """Locks for asyncio. The methods are documented in ../_locks.py."""
 
 import contextlib
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterable
 from typing import Any, Self, Unpack
 
@@ -17,6 +18,7 @@ from .._lock_guards import (
     SessionOwner,
     connection_options,
     undo_grant,
+    undo_guard,
 )
 from .._lock_owner import Owner
 from .._nodes import Nodes
@@ -32,7 +34,7 @@ class LockGuard(GuardBase):
             await lease_thread.run_async(work)
 
     async def __aenter__(self) -> Self:
-        return self
+        return self._enter()
 
     async def __aexit__(self, kind: object, *_: object) -> None:
         with contextlib.nullcontext() if kind is None else contextlib.suppress(LeaseLost):
@@ -43,20 +45,23 @@ class Lock(LockBase[LockGuard]):
     """The asyncio version of quorate.Lock."""
 
     async def acquire(self) -> LockGuard:
-        return self._add_acquired(await self._new_guard())
+        return await self._new_guard(is_block=False)
 
     async def release(self) -> None:
-        await self._last_acquired().release()
+        await LockGuard(self._last_acquired()).release()
 
     async def __aenter__(self) -> LockGuard:
-        self._entered.append(guard := await self._new_guard())
+        frame = sys._getframe(1)
+        self._entered.append((frame, guard := await self._new_guard(is_block=True)))
         return guard
 
     async def __aexit__(self, kind: object, *_: object) -> None:
-        await self._pop_entered().__aexit__(kind)
+        await self._pop_entered(sys._getframe(1)).__aexit__(kind)
 
-    async def _new_guard(self) -> LockGuard:
-        return LockGuard(await lease_thread.run_async(self._acquisition(), undo_grant))
+    async def _new_guard(self, *, is_block: bool) -> LockGuard:
+        return await lease_thread.run_async(
+            self._acquisition(LockGuard, is_block=is_block), undo_guard
+        )
 
 
 class Acquiring:
@@ -191,15 +196,18 @@ class Election(ElectionBase[LockGuard]):
 
     async def campaign(self, *, wait: Duration | None = None) -> int:
         request = lock_request(self._name, False, wait)
-        if (term := self.term) is not None:
-            return term
-        await self.resign()
-        self._guard = await self._session._acquire(request)
-        return self._guard.token
+        if (guard := self._own_guard()) is not None:
+            if not guard.lost:
+                return guard.token
+            with contextlib.suppress(LeaseLost):
+                await guard.release()
+        self._guard = guard = await self._session._acquire(request)
+        return guard.token
 
     async def resign(self) -> None:
-        with contextlib.suppress(LeaseLost):
-            await self.__aexit__(None)
+        if (guard := self._pop_guard()) is not None:
+            with contextlib.suppress(LeaseLost):
+                await guard.release()
 
     async def leader(self) -> LockHolder | None:
         try:
@@ -209,9 +217,9 @@ class Election(ElectionBase[LockGuard]):
 
     async def __aenter__(self) -> Self:
         await self.campaign()
+        self._depth += 1
         return self
 
     async def __aexit__(self, kind: object, *_: object) -> None:
-        guard, self._guard = self._guard, None
-        if guard is not None:
+        if (guard := self._leave_block()) is not None:
             await guard.__aexit__(kind)
