@@ -103,12 +103,13 @@ def test_a_lock_is_released_if_the_retry_of_its_lost_acquire_is_refused(
     wait_until(lambda: not list(observer.locks("retried")))
 
 
-@pytest.mark.parametrize("error", [refusal(504, "timeout", reason=r) for r in ("overloaded", None)])
-@pytest.mark.parametrize(("wait", "before"), [(0, []), (600, [LOST])])
+@pytest.mark.parametrize("reason", ["overloaded", None])
+@pytest.mark.parametrize("wait", [0, 600])
 def test_an_overloaded_node_neither_makes_a_lock_busy_nor_grants_it_twice(
-    db, observer, faults, wait, before, error
+    db, observer, faults, wait, reason
 ):
-    faults["/acquire"] = [*before, error]
+    timeout = refusal(504, "timeout", reason=reason)
+    faults["/acquire"] = [LOST, timeout] if wait else [timeout]
     with db.lock("overloaded", wait=wait):
         pass
     assert not list(observer.locks("overloaded"))

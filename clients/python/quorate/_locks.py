@@ -208,7 +208,7 @@ class Election(ElectionBase[LockGuard]):
     """Elects one leader among several candidates: the one that holds the lock. Its token is its
     term. A leader should write with fence=election, so that its writes fail once it is deposed. A
     `with` block waits to be elected, and raises LeaseLost at its end if the leader was deposed.
-    Blocks may be nested. While one thread leads, another that campaigns gets a RuntimeError."""
+    Blocks may be nested. While one thread leads, another that enters gets a RuntimeError."""
 
     def __init__(self, session: LockSession, name: Text) -> None:
         super().__init__(name)
@@ -217,6 +217,11 @@ class Election(ElectionBase[LockGuard]):
     def campaign(self, *, wait: Duration | None = None) -> int:
         """Waits to be elected and returns the term. A leader that calls it again keeps its term."""
         request = lock_request(self._name, False, wait)
+        if (term := self.term) is not None:
+            return term
+        return self._campaign(request)
+
+    def _campaign(self, request: LockRequest) -> int:
         if (guard := self._own_guard()) is not None:
             if not guard.lost:
                 return guard.token
@@ -238,7 +243,7 @@ class Election(ElectionBase[LockGuard]):
             return None
 
     def __enter__(self) -> Self:
-        self.campaign()
+        self._campaign(lock_request(self._name, False, None))
         self._depth += 1
         return self
 

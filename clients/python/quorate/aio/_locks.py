@@ -196,6 +196,11 @@ class Election(ElectionBase[LockGuard]):
 
     async def campaign(self, *, wait: Duration | None = None) -> int:
         request = lock_request(self._name, False, wait)
+        if (term := self.term) is not None:
+            return term
+        return await self._campaign(request)
+
+    async def _campaign(self, request: LockRequest) -> int:
         if (guard := self._own_guard()) is not None:
             if not guard.lost:
                 return guard.token
@@ -216,7 +221,7 @@ class Election(ElectionBase[LockGuard]):
             return None
 
     async def __aenter__(self) -> Self:
-        await self.campaign()
+        await self._campaign(lock_request(self._name, False, None))
         self._depth += 1
         return self
 
