@@ -354,11 +354,14 @@ class Toolchain(Tree):
 
     def test_the_compiler_of_conda_uses_the_libraries_of_the_system(self):
         self.script("bin/c++", "exit 1")
-        for name in ("c++", "g++"):
+        for name in ("c++", "g++", "cc", "gcc"):
             path = f"{self.TOOLS}/bin/{os.uname().machine}-conda-linux-gnu-{name}"
             self.script(path, f'echo "$*" >>"$TREE/options"; {GCC}')
         self.assertEqual(self.call("./dev", "build")[0], 0)
         self.assertRegex(self.read("options"), "^-specs=builtin.specs .* --sysroot=/ ")
+        # Otherwise ccache would take it for another compiler in each clone.
+        wrapper, compiler = self.root / "build/bin/gcc", self.root / path
+        self.assertEqual(wrapper.stat().st_mtime, compiler.stat().st_mtime)
 
     def test_cmake_refuses_an_old_tool_with_the_same_command(self):
         self.write(
