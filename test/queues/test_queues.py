@@ -297,9 +297,9 @@ def test_partitions_share_the_load_and_keep_the_order_of_each_key(shared):
         )
         assert len(set(ids)) == keys * each, "numbers are unique in the whole queue"
         said = json.loads(run("partitions", "parts", "--json").stdout)["partitions"]
-        assert len({part.group for part in said}) == 3
-        assert sum(part.waiting for part in said) == keys * each
-        assert min(part.waiting for part in said) > 0
+        assert len({part["group"] for part in said}) == 3
+        assert sum(part["waiting"] for part in said) == keys * each
+        assert min(part["waiting"] for part in said) > 0
         assert run("partitions", "parts").stdout.startswith("PARTITION")
         assert queue.info().waiting == keys * each
         peeked = run("peek", "parts", "--limit", "100").stdout
