@@ -261,6 +261,7 @@ TEST_P(Streams, a_shutdown_sends_the_last_response_and_closes_the_socket) {
   peer_.non_blocking(false);
   std::array<char, 8> bytes;
   EXPECT_EQ(BIO_read(client_, bytes.data(), bytes.size()), 3);
+  EXPECT_EQ(BIO_read(client_, bytes.data(), bytes.size()), 0);  // with TLS, this is close_notify
   EXPECT_EQ(::recv(peer_.native_handle(), bytes.data(), bytes.size(), 0), 0);
 }
 

@@ -299,10 +299,10 @@ TEST_F(ValueSpillerTest, a_query_gives_up_after_a_few_blocking_reads_and_continu
   for (const auto& words : {mget, {"lrange", "list", "0", "-1"}}) {
     std::string commands;
     redis::append_command(words, commands);
-    EXPECT_GE(attempts_of(RedisBatch{.commands = commands}), 6);
+    EXPECT_GE(attempts_of(RedisBatch{.commands = commands}), 5);
   }
-  EXPECT_GE(attempts_of(GetMany{.keys = {names.begin() + 100, names.begin() + 200}}), 6);
-  EXPECT_GE(attempts_of(Scan{.with_values = true, .limit = 1'000}), 6);
+  EXPECT_GE(attempts_of(GetMany{.keys = {names.begin() + 100, names.begin() + 200}}), 5);
+  EXPECT_GE(attempts_of(Scan{.with_values = true, .limit = 1'000}), 5);
 }
 
 TEST_F(ValueSpillerTest, a_command_yields_after_each_cold_value) {

@@ -14,7 +14,7 @@
 namespace quorate::node {
 namespace {
 
-const Identity kIdentity{77, NodeId(3), 12, 5, true, {GroupId(0), GroupId(700)}, 4};
+const Identity kIdentity{77, NodeId(3), 12, 5, true, {GroupId(0), GroupId(700)}, 5};
 
 TEST(identity, round_trips_and_every_damaged_byte_is_detected) {
   const std::string bytes = encode(kIdentity);
