@@ -204,6 +204,7 @@ def test_a_large_gather_uses_a_bounded_number_of_connections(shared):
     run(work())
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_a_forked_child_leaves_the_connections_of_its_parent_usable(shared):
     async def work():
         async with aio.Client(nodes_of(shared)[:1], timeout=300, attempt_timeout=300) as db:

@@ -163,6 +163,7 @@ def test_on_lost_can_release_a_lock_and_close_its_session(nodes, observer):
     assert closed.wait(60)
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_a_forked_child_is_another_owner_than_its_parent(db):
     with db.lock("forked"):
         if not (child := os.fork()):

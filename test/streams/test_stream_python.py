@@ -316,7 +316,9 @@ def test_each_step_gets_its_own_copy_of_a_row(tmp_path):
 
 def test_an_omitted_column_is_none_whether_or_not_the_steps_are_fused(tmp_path):
     stream = source(streams.Job("omitted"), tmp_path, "a", [1])
-    for partial in (stream.map(lambda row: {"v": 2}), stream.flat_map(lambda row: [{"v": 2}])):
+    mapped = stream.map(lambda row: {"v": 2})
+    flattened = stream.flat_map(lambda row: [{"v": 2}])
+    for partial in mapped, flattened:
         for given in partial, partial.filter("true"):
             seen = given.map(lambda row: {"text": repr(row)}, {"text": str}).collect(program=BINARY)
             assert seen == [{"text": "{'k': None, 'v': 2, 'at': None}"}]

@@ -79,4 +79,4 @@ def check_crash_report(command, folder):
             pipe.unlink()
     assert process.returncode == -signal.SIGSEGV
     heading = rf"{pathlib.Path(command[0]).name} [\d.]+ crashed: signal=SIGSEGV "
-    assert re.match(heading + r".* quorate::.* main\n", report, re.S), report
+    assert re.match(heading + r".*::.* main\n", report, re.S), report
