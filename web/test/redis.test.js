@@ -88,7 +88,8 @@ test('a page of another site cannot run a command, although access control is of
   await once(site, 'listening')
   for (const host of ['127.0.0.1', 'localhost']) {
     const foreign = await openPage(browser, `http://${host}:${site.address().port}`)
-    await foreign.evaluate((url) => fetch(url, { method: 'POST', mode: 'no-cors', body: 'SET forged 1' }).then(() => {}), `${node.url}/v1/redis`)
+    // The request is sent, but Cross-Origin-Resource-Policy makes the browser reject the response.
+    await foreign.evaluate((url) => fetch(url, { method: 'POST', mode: 'no-cors', body: 'SET forged 1' }).then(() => {}, () => {}), `${node.url}/v1/redis`)
     const submitted = foreign.waitForResponse('**/v1/redis')
     await foreign.evaluate((url) => {
       document.body.innerHTML = `<form method=post enctype=text/plain action="${url}"><input name="SET forged " value=1></form>`
