@@ -42,6 +42,8 @@ TIMES_AND_IDS = [
 ]
 ESCAPE_SEQUENCE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 JOB_NOTICE = re.compile(r"(: line \d+: +\d+|\[\d+\][-+ ]) +(Killed|Terminated|Done|Exit).*")
+# A run of tests reports its progress after every 30 s, so only a slow host prints these lines.
+PROGRESS_NOTICE = re.compile(r"quorate: after .*: \d+( of \d+)? done.*")
 
 NAMESPACES = [
     "unshare",
@@ -203,7 +205,11 @@ class Shell:
         """Returns the output as a terminal would show it."""
         text = ESCAPE_SEQUENCE.sub("", self.printed.decode(errors="replace"))
         lines = [line.rstrip("\r").rpartition("\r")[2] for line in text.split("\n")]
-        return [line for line in lines if not JOB_NOTICE.search(line)]
+        return [
+            line
+            for line in lines
+            if not JOB_NOTICE.search(line) and not PROGRESS_NOTICE.fullmatch(line)
+        ]
 
     def check(self, step):
         """Runs a step. Returns a description of its failure, or None."""
