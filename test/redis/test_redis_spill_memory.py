@@ -238,9 +238,12 @@ def test_new_ttls_of_large_cold_strings_need_no_memory_for_their_values(cluster)
             client.set(key, NOISE[:MIB], ex=3_000)
         try:
             client.eval(script, 200, *keys[:200])
-            assert client.ttl(keys[0]) > 3_000
+            renewed = keys[:200]
         except redis.ResponseError as error:  # on a slow machine; that rolls the script back too
             assert "more than 5 seconds" in str(error)
+            renewed = []
+        assert [key for key in keys if client.ttl(key) > 3_000] == renewed
+        assert min(map(client.ttl, keys)) > 0
         assert client.get(keys[0]).decode() == NOISE[:MIB]
     restart(cluster)
 
