@@ -70,6 +70,15 @@ std::string destructive_audit_action(const Request& request) {
   return action;
 }
 
+// Returns the keyspace that a destructive request names. A cache region is a keyspace too.
+std::string keyspace_named_by(const SocketExchange& exchange) {
+  const Request& request = exchange.request();
+  if (exchange.route()->doc.service == state::ServiceId::kCache) {
+    return request.path_parameter("region");
+  }
+  return std::string(request.query_value("keyspace").value_or("default"));
+}
+
 // Returns the outcome for the audit log of an administrative request. Its status alone does not
 // tell whether it belongs with the changes or with the rejected requests.
 std::string outcome_of_change(const Caller* caller, int status) {
@@ -232,7 +241,7 @@ void Connection::end_recheck(SocketExchange& exchange, const Result<CallerRef>& 
     // Even a wait may take effect: a lock can be granted just before the cancellation arrives.
     UniqueFunction<void()> cancel = std::exchange(on_disconnect_, nullptr);
     exchange.send(error_response(
-        Status(Code::kUnknownOutcome, "the user's rights have changed during the request")));
+        Status(Code::kUnknownOutcome, "the user's permissions have changed during the request")));
     if (cancel) {
       cancel();
     }
@@ -303,11 +312,17 @@ void Connection::handle_without_auth(const std::shared_ptr<SocketExchange>& exch
 
 // A destructive request is written to the audit log before it leaves this node, because it may take
 // effect even if this node never learns the outcome. If it is already rejected, or its sender has
-// no right to destroy anything, it is logged with its response instead.
+// no right to destroy anything, it is logged with its response instead. So is a request for a
+// keyspace that this node does not know, which is probably about to be rejected.
 void Connection::run_and_audit(const std::shared_ptr<Server::SharedState>& shared,
                                const std::shared_ptr<SocketExchange>& exchange) {
   const Request& request = exchange->request();
-  if (request.caller != nullptr && changes_cluster(*exchange)) {
+  const bool may_destroy = request.caller != nullptr && exchange->route()->doc.is_destructive &&
+                           request.caller->may_destroy_or_configure();
+  if (may_destroy && !shared->options.is_keyspace_known(keyspace_named_by(*exchange))) {
+    exchange->defer_audit();
+  }
+  if (exchange->is_audit_deferred() || (request.caller != nullptr && changes_cluster(*exchange))) {
     // The client must not be able to avoid the line by closing its connection.
     exchange->on_unsent_response(
         [server = std::weak_ptr(shared)](const SocketExchange& unsent, int status) {
@@ -316,8 +331,7 @@ void Connection::run_and_audit(const std::shared_ptr<Server::SharedState>& share
           }
         });
   }
-  if (request.caller == nullptr || !exchange->route()->doc.is_destructive ||
-      !request.caller->may_destroy_or_configure()) {
+  if (!may_destroy || exchange->is_audit_deferred()) {
     return shared->run_handler(exchange);
   }
   const std::string action = destructive_audit_action(request);
@@ -350,6 +364,9 @@ void Connection::audit_response(const Server::SharedState& shared, const SocketE
                          audit_action(name_of(request.method), request.target),
                          changes_cluster(exchange) ? outcome_of_change(caller.get(), status)
                                                    : std::to_string(status));
+  } else if (exchange.is_audit_deferred()) {
+    authenticator->audit(caller->name(), request.peer, destructive_audit_action(request),
+                         "requested");
   } else if (status < 300 && route != nullptr && (route->serves_backup || is_harmless_copy)) {
     // Any token can copy nothing, so its lines must not multiply with its addresses.
     authenticator->audit(caller->name(), route->serves_backup ? request.peer : "",

@@ -132,6 +132,21 @@ TEST_F(HttpAdmission, an_invalid_destructive_request_is_not_audited_as_requested
   EXPECT_EQ(gate_.notes, "POST /wipe 400\n");
 }
 
+TEST_F(HttpAdmission, a_request_for_an_unknown_keyspace_is_audited_with_its_response) {
+  router_.add({.method = Method::kPost, .pattern = "/wipe", .is_destructive = true},
+              [this](const Request&, Responder responder) {
+                EXPECT_EQ(gate_.notes, "");
+                responder.send({});
+              });
+  options_.authenticator = &gate_;
+  options_.is_keyspace_known = [](const std::string& name) { return name != "new"; };
+  Client client(start());
+  client.send("POST /wipe?keyspace=new HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n\r\n");
+  EXPECT_TRUE(client.read_until("\r\n").starts_with("HTTP/1.1 200 "));
+  stop();
+  EXPECT_EQ(gate_.notes, "POST /wipe new requested\n");
+}
+
 TEST_F(HttpAdmission, an_invalid_keyspace_name_does_not_inflate_the_audit_line) {
   router_.add({.method = Method::kPost, .pattern = "/wipe", .is_destructive = true},
               [](const Request&, Responder responder) { responder.send({}); });

@@ -25,6 +25,9 @@ class SocketExchange final : public Exchange, public std::enable_shared_from_thi
   // The callback gets the status of a response that cannot be sent, because the client has gone.
   using OnUnsent = UniqueFunction<void(const SocketExchange& exchange, int status)>;
   void on_unsent_response(OnUnsent callback) { on_unsent_ = std::move(callback); }
+  // Makes the audit log record this destructive request with its response, instead of before it.
+  void defer_audit() { is_audit_deferred_ = true; }
+  [[nodiscard]] bool is_audit_deferred() const { return is_audit_deferred_; }
   void mark_authenticated();
   void set_match(Router::Route* route, RequestTarget target, Router::Match match);
   // REQUIRES: set_match() was called.
@@ -59,6 +62,7 @@ class SocketExchange final : public Exchange, public std::enable_shared_from_thi
   bool has_responded_ = false;
   bool is_blocking_ = false;
   bool was_rejected_ = false;
+  bool is_audit_deferred_ = false;
 };
 
 }  // namespace quorate::http

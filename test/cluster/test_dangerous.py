@@ -346,6 +346,24 @@ def test_rejected_requests_cannot_push_a_change_out_of_a_small_audit_log(tmp_pat
         assert verify().returncode == 1
 
 
+def test_a_request_for_an_unknown_keyspace_is_not_logged_as_a_change_at_any_node(tmp_path):
+    """A follower of the meta group learns only from the leader that a keyspace does not exist."""
+    with Cluster(tmp_path / "cluster", settings={**STEADY, **secured(tmp_path)}) as cluster:
+        for node in cluster.nodes.values():
+            node.token = ROOT
+        token = token_of(cluster.start().nodes[1], "writer", "--grant", "writer:kv:mine")
+        for node in cluster.nodes.values():
+            for path in "/v1/kv:delete_range?keyspace=absent", "/v1/caches/absent/invalidate":
+                assert post(node, token, path, {"prefix": "mine"}).status_code in (403, 404)
+            with (
+                redis.Redis(port=node.resp, password=token, socket_timeout=60) as client,
+                pytest.raises(redis.ResponseError),
+            ):
+                client.execute_command("CACHE.INVALIDATE", "absent", "mine")
+            assert not audited(node, "writer")
+            assert audit_log(node).count('"caller":"writer"') == 3
+
+
 def test_a_denial_in_a_script_of_a_transaction_is_audited(node):
     token = token_of(node, "nested", "--grant", "writer:kv:mine:")
     client = redis.Redis(port=node.resp, password=token, socket_timeout=30)

@@ -1105,10 +1105,11 @@ class RedisOverHttpCall : public std::enable_shared_from_this<RedisOverHttpCall>
     // but deduplication requires the same command bytes.
     const Request& request = pending_batch_->request;
     batch.client = write_options_.key.none() ? request.peer : std::string_view();
-    if (request.caller == nullptr) {
-      batch.user = std::string_view();
-    } else {
+    if (request.caller != nullptr) {
       batch.user = request.caller->name();
+    }
+    if (batch.is_speculative) {
+      batch.access.user = batch.user;  // selects the sandbox, and names the user in a crash report
     }
     auto done = [self = shared_from_this()](const Result<kv::RedisBatchResult>& result,
                                             const state::AnswerOrigin& origin) {

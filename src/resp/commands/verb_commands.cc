@@ -88,13 +88,12 @@ void write_answer(const ReplyTarget& target, const VerbInfo& verb,
 
 // Writes administrative and destructive commands to the audit log. The line is written before the
 // command leaves this node, because its outcome may never become known.
-void audit_verb(Client& client, const VerbCommand& command, Arguments arguments,
+void audit_verb(Client& client, const VerbCommand& command, std::string_view object,
                 std::optional<Code> outcome) {
   if (!command.verb->is_administrative() && !command.verb->is_destructive()) {
     return;
   }
-  const std::string_view object =
-      arguments.size() > 1 ? arguments[1].substr(0, limits::kNameBytesMax) : "";
+  object = object.substr(0, limits::kNameBytesMax);
   if (!client.login().audit_request(command.name + " " + std::string(object), outcome)) {
     return;
   }
@@ -139,11 +138,22 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
   }
   const bool may_change_keys = command.service == state::ServiceId::kCache && !verb.is_query;
   const auto outcome = std::make_shared<std::optional<Code>>();
+  // A command for a region that this node does not know is probably about to be rejected. It is
+  // logged with its outcome, so that it does not count as a change.
+  std::optional<std::string> unknown_region;
+  if (may_change_keys && verb.is_destructive() &&
+      !client.context().keyspaces.resolve_locally(std::string(arguments[1])).has_value()) {
+    unknown_region = arguments[1].substr(0, limits::kNameBytesMax);
+  }
   const uint64_t call_id =
       api.call(verb, source, options,
-               [target, outcome, &verb, may_change_keys, blocks = options.wait_until != Instant()](
+               [target, outcome, &command, &verb, unknown_region, may_change_keys,
+                blocks = options.wait_until != Instant()](
                    const Result<verb::AnyAnswerRef>& response, const state::AnswerOrigin& origin) {
                  *outcome = response.status().code();
+                 if (unknown_region.has_value()) {
+                   audit_verb(target.client(), command, *unknown_region, *outcome);
+                 }
                  if (!blocks) {
                    target.report_if_timed_out(response, origin, RequestKind::kService);
                  }
@@ -155,7 +165,9 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
                  }
                  write_answer(target, verb, response);
                });
-  audit_verb(client, command, arguments, *outcome);
+  if (!unknown_region.has_value()) {
+    audit_verb(client, command, arguments.size() > 1 ? arguments[1] : "", *outcome);
+  }
   if (verb.may_wait && !outcome->has_value()) {
     client.begin_wait([&api, call_id, target] {
       api.cancel(call_id);
