@@ -375,6 +375,7 @@ void Node::send_heartbeats() {
   check_clock_skew();
   peers_.own_report().flush_time = flush_latencies_.median(context_.now);
   peers_.own_report().sync_time = sync_latencies_.median(context_.now);
+  storage_.set_disk_latency(peers_.own_report().sync_time);
   peers_.own_report().is_behind = replicas_.is_any_behind();
   peers_.own_report().write_rate_max = storage_.snapshot_throttle().write_rate_max(context_.now);
   peers_.send_heartbeats(bootstrapper_.encode_stage(), bootstrapper_.has_seen_election());

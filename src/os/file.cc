@@ -15,6 +15,7 @@
 #include "base/assert.h"
 #include "base/lifetime.h"
 #include "env/thread.h"
+#include "os/clock.h"
 #include "os/mapping.h"
 
 namespace quorate::os {
@@ -50,9 +51,12 @@ Code errno_to_code(int error) {
 
 constexpr uint64_t kBlock = env::File::kBlockBytes;
 constexpr uint64_t kInitialCapacityBytes = 64 * 1024;
-// The chunk size for background writes (write_background()). It is small, because a write to the
-// Raft log may have to wait until the device has finished the current chunk.
-constexpr size_t kBackgroundChunkBytes = 128 * 1024;
+// Background writes (write_background()) reach the device in chunks. A write to the Raft log may
+// have to wait for the current chunk, so chunks are as small as they can be at kBackgroundRateMin.
+// On a disk with latency, that takes large chunks.
+constexpr size_t kBackgroundChunkBytesMin = 128 * 1024;
+constexpr size_t kBackgroundChunkBytesMax = 4 * 1024 * 1024;
+constexpr int64_t kBackgroundRateMin = 100;  // in bytes per microsecond
 
 // The zeros that preallocation writes. This array is never modified, so it uses no physical memory.
 alignas(env::File::kBlockBytes) char zeros[env::File::kZeroBytesMax];
@@ -89,22 +93,41 @@ Status write_direct(FileState& file, uint64_t offset, std::string_view blocks) {
   return sync_file(file);
 }
 
+// Returns the size of the next chunk, after a full chunk of `bytes` has taken `elapsed`.
+size_t next_chunk_bytes(size_t bytes, Duration elapsed) {
+  const int64_t rate = static_cast<int64_t>(bytes) / std::max<int64_t>(elapsed.micros(), 1);
+  if (rate < kBackgroundRateMin) {
+    return std::min(bytes * 2, kBackgroundChunkBytesMax);
+  }
+  if (rate >= 2 * kBackgroundRateMin) {
+    return bytes / 2;
+  }
+  return bytes;
+}
+
 // Writes whole blocks from unaligned memory with direct I/O, by copying them through an aligned
-// buffer. The data is written in small pieces, so that no single write occupies the disk for long.
+// buffer. The data is written in chunks, so that no single write occupies the disk for long.
 Status write_direct_in_chunks(FileState& file, uint64_t offset, std::string_view blocks) {
-  if (file.aligned_buffer == nullptr) {
-    file.aligned_buffer.reset(
-        static_cast<char*>(std::aligned_alloc(kBlock, kBackgroundChunkBytes)));
-  }
-  if (file.aligned_buffer == nullptr) {
-    return errno_status("write " + file.path, ENOMEM);
-  }
+  const Clock clock;
   while (!blocks.empty()) {
-    const std::string_view piece = blocks.substr(0, kBackgroundChunkBytes);
-    std::copy(piece.begin(), piece.end(), file.aligned_buffer.get());
-    RETURN_IF_ERROR(write_direct(file, offset, {file.aligned_buffer.get(), piece.size()}));
-    offset += piece.size();
-    blocks.remove_prefix(piece.size());
+    const size_t chunk_bytes = std::max(file.background_chunk_bytes, kBackgroundChunkBytesMin);
+    const std::string_view chunk = blocks.substr(0, chunk_bytes);
+    if (file.aligned_buffer_bytes < chunk_bytes) {
+      file.aligned_buffer.reset(static_cast<char*>(std::aligned_alloc(kBlock, chunk_bytes)));
+      file.aligned_buffer_bytes = file.aligned_buffer == nullptr ? 0 : chunk_bytes;
+    }
+    if (file.aligned_buffer == nullptr) {
+      return errno_status("write " + file.path, ENOMEM);
+    }
+    std::ranges::copy(chunk, file.aligned_buffer.get());
+    const Instant started_at = clock.now();
+    RETURN_IF_ERROR(write_direct(file, offset, {file.aligned_buffer.get(), chunk.size()}));
+    offset += chunk.size();
+    blocks.remove_prefix(chunk.size());
+    // The last chunk is left out, so a caller with small writes never gets a large buffer.
+    if (!blocks.empty()) {
+      file.background_chunk_bytes = next_chunk_bytes(chunk_bytes, clock.now() - started_at);
+    }
   }
   return {};
 }

@@ -151,6 +151,8 @@ struct FileState {
   // the background thread (BackgroundThread) uses them.
   int direct_fd = kNotOpenedYet;
   std::unique_ptr<char, void (*)(void*)> aligned_buffer{nullptr, std::free};
+  size_t aligned_buffer_bytes = 0;
+  size_t background_chunk_bytes = 0;  // the size limit of the next request; zero before the first
   static constexpr int kNotOpenedYet = -1;
   static constexpr int kDirectIoUnavailable = -2;  // direct I/O is not available for this file
   std::vector<QueuedWrite> queued;

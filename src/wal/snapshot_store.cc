@@ -560,8 +560,10 @@ Result<uint32_t> read_footer(env::File& file, SnapshotInfo& info) {
 }
 
 // A snapshot file is synced each time this much has been written. One large sync at the end would
-// delay the syncs of the log, which clients wait for.
+// delay the syncs of the log, which clients wait for. Large writes mean that the disk has latency,
+// and a sync then takes as long as several of them, so kWritesPerSync of them share one.
 constexpr uint64_t kBytesPerSync = 512 * 1024;
+constexpr uint64_t kWritesPerSync = 4;
 constexpr size_t kFileBlockBytes = env::File::kBlockBytes;
 
 }  // namespace
@@ -768,7 +770,8 @@ void SnapshotBlockWriter::add(std::string_view body, Done done) {
     error_ = file_->write_blocking(file_offset_ + blocks.size(), pending_);
   }
   unsynced_bytes_ += blocks.size();
-  const bool should_sync = unsynced_bytes_ >= kBytesPerSync;
+  const bool should_sync =
+      unsynced_bytes_ >= std::max<uint64_t>(kBytesPerSync, kWritesPerSync * body.size());
   if (should_sync) {
     unsynced_bytes_ = 0;
   }

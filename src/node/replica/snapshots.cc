@@ -36,10 +36,14 @@ constexpr uint64_t kStateBytesPerEntry = 2 * 1024;
 constexpr Duration kEntryReadTime = Duration::micros(2);
 
 // Each step of a snapshot waits for the disk and for a turn of the event loop, and on a busy node
-// these waits dominate. So an awaited snapshot encodes several pieces in a step, within these
-// limits.
-constexpr int kUrgentPiecesMax = 16;
-constexpr Duration kUrgentStepTimeMax = Duration::millis(5);
+// these waits dominate. So an awaited snapshot encodes kAwaitedPieces pieces in a step.
+constexpr int64_t kAwaitedPieces = 16;
+// On a disk with latency, every snapshot encodes one piece for each kLatencyPerPiece of it, which
+// is 250 MB/s with pieces of the default size. A flush of the log that has to wait for such a step
+// takes two or three times as long as usual.
+constexpr Duration kLatencyPerPiece = Duration::micros(500);
+constexpr int64_t kPiecesPerStepMax = 32;
+constexpr Duration kStepTimeMax = Duration::millis(5);
 
 }  // namespace
 
@@ -182,9 +186,11 @@ void SnapshotTaker::start() {
 
 // Encodes the bytes of one step into chunk_. Returns false if they complete the snapshot.
 bool SnapshotTaker::fill_chunk() {
-  const int pieces = storage_.is_snapshot_awaited() ? kUrgentPiecesMax : 1;
-  const Instant deadline = context_.clock.now() + kUrgentStepTimeMax;
-  for (int piece = 0; piece < pieces && context_.clock.now() < deadline; ++piece) {
+  const int64_t pieces =
+      std::clamp<int64_t>(storage_.disk_latency().micros() / kLatencyPerPiece.micros(),
+                          storage_.is_snapshot_awaited() ? kAwaitedPieces : 1, kPiecesPerStepMax);
+  const Instant deadline = context_.clock.now() + kStepTimeMax;
+  for (int64_t piece = 0; piece < pieces && context_.clock.now() < deadline; ++piece) {
     if (!source_->next(context_.options.snapshot_step_bytes, chunk_)) {
       return false;
     }

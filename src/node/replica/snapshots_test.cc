@@ -130,9 +130,10 @@ TEST_F(LoadedNode, the_log_is_kept_for_a_reader_up_to_a_limit) {
 }
 
 TEST_F(LoadedNode, writers_are_slowed_down_so_that_the_log_stays_bounded) {
-  // Each write takes 10 ms. A snapshot is written in small pieces, and the log in large batches.
+  // Each write takes 10 ms. A snapshot is written in steps of 20 pieces, which are still small, and
+  // the log in large batches.
   image_.set_parameters({.write_min = Duration::millis(10), .write_max = Duration::millis(10)});
-  options_.snapshot_step_bytes = 16 * 1024;
+  options_.snapshot_step_bytes = 16 * 1024 / 20;
   options_.wal.segment_bytes = 8 * 1024 * 1024;
   start_and_lead();
   const std::string value(1'000, 'v');
@@ -163,6 +164,26 @@ TEST_F(LoadedNode, writers_are_slowed_down_so_that_the_log_stays_bounded) {
   EXPECT_TRUE(run_until(Duration::seconds(30), [this] {
     return node_->peers().report_of(NodeId(1)).write_rate_max == 0;
   }));
+  stop();
+}
+
+TEST_F(LoadedNode, a_snapshot_on_a_disk_with_latency_is_written_in_large_steps) {
+  constexpr Duration kLatency = Duration::millis(10);
+  constexpr int kPieces = 200;
+  image_.set_parameters({.write_min = kLatency, .write_max = kLatency});
+  options_.snapshot_log_bytes = 64 * 1024 * 1024;
+  options_.snapshot_step_bytes = 4 * 1024;
+  start_and_lead();
+  const std::string value(options_.snapshot_step_bytes, 'v');
+  for (int key = 0; key < kPieces; ++key) {
+    kv_->write(kv::Put{.key = std::to_string(key), .value = value}, {}, [](auto&&...) {});
+    world_.run_until(world_.now() + kLatency);
+  }
+  world_.run_until(world_.now() + Duration::seconds(1));
+  ASSERT_TRUE(node_->group(kGroup)->start_snapshot());
+  EXPECT_TRUE(
+      run_until(kLatency * kPieces / 4, [this] { return !node_->storage().is_snapshotting(); }));
+  EXPECT_EQ(node_->counters().snapshots_taken, 1u);
   stop();
 }
 

@@ -131,7 +131,7 @@ struct Options {
   // backups and archivers still need.
   bool awaits_log_readers = false;
   // The number of snapshot bytes that are written or restored in one step. Other groups wait during
-  // a step, so this limits their delay.
+  // a step, so this limits their delay. A disk with latency gets several such pieces in a step.
   size_t snapshot_step_bytes = 128 * 1024;
   // The maximum total size of the entries that a group applies in one iteration of the event loop.
   // Other groups wait meanwhile, so this limits their delay.

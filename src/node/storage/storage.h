@@ -164,6 +164,9 @@ class Storage {
   void expedite_snapshot() { is_snapshot_awaited_ = is_snapshotting_; }
   [[nodiscard]] bool is_snapshot_awaited() const { return is_snapshot_awaited_; }
   [[nodiscard]] bool is_snapshotting() const { return is_snapshotting_; }
+  // The time that the disk usually takes for a flush of the log; zero if it is unknown.
+  void set_disk_latency(Duration latency) { disk_latency_ = latency; }
+  [[nodiscard]] Duration disk_latency() const { return disk_latency_; }
   [[nodiscard]] SnapshotWriteThrottle& snapshot_throttle() { return snapshot_throttle_; }
   // Reports a disk error that this node cannot survive. Only the first error is kept.
   void fail(const Status& status);
@@ -198,6 +201,7 @@ class Storage {
   bool is_snapshotting_ = false;
   bool is_snapshot_awaited_ = false;
   bool is_flush_postponed_ = false;
+  Duration disk_latency_;
   SnapshotWriteThrottle snapshot_throttle_;
   Status failure_;
 };
