@@ -258,6 +258,7 @@ void Connection::yield_to_others() {
 
 void Connection::on_dequeued() {
   is_in_run_queue_ = false;
+  close_if_abandoned(connection_set_->now());
   if (is_open()) {
     process_requests();
   }
@@ -367,7 +368,10 @@ void Connection::on_read(const IoError& error, size_t size) {
     input_end_ += size;
     connection_set_->traffic.received += size;
     read_filled_buffer_ = input_end_ == input_.size();
-    process_requests();
+    close_if_abandoned(last_active_at_);
+    if (is_open()) {
+      process_requests();
+    }
   } else if (is_open()) {
     on_input_end();
   } else if (phase_ == Phase::kLingering) {
@@ -520,6 +524,12 @@ void Connection::on_sweep(Instant now) {
       !has_timeouts()) {
     is_in_timeout_sweep_ = false;
     connection_set_->pause_sweeps(*this);
+  }
+}
+
+void Connection::close_if_abandoned(Instant now) {
+  if (connection_set_->has_just_resumed(now) && is_open() && is_peer_closed()) {
+    close();
   }
 }
 

@@ -102,6 +102,10 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void on_dequeued();
   // Checks the timeouts. If none is running, the connection leaves the sweeps until it is used.
   void on_sweep(Instant now);
+  // Closes the connection if the process has just resumed after a pause, and the client has hung
+  // up. Its remaining requests must not run: the client has probably repeated them elsewhere, and
+  // nobody would read their responses, which may contain jobs.
+  void close_if_abandoned(Instant now);
   void drain();
   void close();
   // True if the protocol allows the server to close the connection now.

@@ -16,6 +16,10 @@ namespace {
 constexpr size_t kConnectionsPerRun = 8;
 // A busy connection is not replaced before it has had this long for its request.
 constexpr Duration kEvictionAgeMin = Duration::seconds(5);
+// The process counts as paused if a sweep is this late.
+constexpr Duration kProcessPauseMin = Duration::seconds(2);
+// The connections that the kernel has accepted during a pause are read within this time after it.
+constexpr Duration kResumptionTime = Duration::seconds(1);
 
 // Returns how often each connection is checked for timeouts: every quarter of the shortest timeout,
 // and at least once a second. A timeout is late by at most this interval.
@@ -174,7 +178,9 @@ void ConnectionSet::stop() {
 void ConnectionSet::start_sweeping() {
   const Duration pause =
       sweep_.sweep_delay(sweep_interval(limits_.shortest_timeout), sweep_candidates_.size());
-  loop_.set_alarm(clock_.now(), pause, [self = weak_from_this()] {
+  const Instant now = clock_.now();
+  sweep_overdue_at_ = now + pause + kProcessPauseMin;
+  loop_.set_alarm(now, pause, [self = weak_from_this()] {
     const std::shared_ptr<ConnectionSet> connection_set = self.lock();
     if (connection_set && !connection_set->stopped_) {
       connection_set->sweep();
@@ -186,6 +192,12 @@ void ConnectionSet::start_sweeping() {
 void ConnectionSet::sweep() {
   on_sweep();
   const Instant now = clock_.now();
+  if (now >= sweep_overdue_at_) {
+    resumption_end_ = now + kResumptionTime;
+    for (const std::shared_ptr<Connection>& connection : connections()) {
+      connection->close_if_abandoned(now);
+    }
+  }
   for (const std::shared_ptr<Connection>& connection : sweep_.next(sweep_candidates_)) {
     connection->on_sweep(now);
   }

@@ -132,6 +132,10 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   // The time of the first wake() in this iteration of the event loop. It serves as the current time
   // for the responses that complete in that iteration, which saves reading the clock.
   [[nodiscard]] Instant woken_at() const { return woken_at_; }
+  // True shortly after this process has not run for seconds. Clients may have given up meanwhile.
+  [[nodiscard]] bool has_just_resumed(Instant now) const {
+    return now >= sweep_overdue_at_ || now < resumption_end_;
+  }
   [[nodiscard]] bool is_draining() const { return draining_; }
   [[nodiscard]] size_t size() const { return connections_.size(); }
   [[nodiscard]] uint64_t accepted_count() const { return accepted_count_; }
@@ -176,6 +180,8 @@ class ConnectionSet : public std::enable_shared_from_this<ConnectionSet> {
   TimeoutSweep<uint64_t, Connection> sweep_;
   decltype(sweep_)::Connections connections_;  // by connection id
   decltype(sweep_)::Connections sweep_candidates_;
+  Instant sweep_overdue_at_ = Instant::never();  // a later sweep means that the process was paused
+  Instant resumption_end_;
   uint64_t accepted_count_ = 0;
   uint64_t refused_count_ = 0;
 

@@ -3,12 +3,14 @@
 
 import contextlib
 import http.client
+import socket
 import time
 
 import pytest
 import redis
 
 from load import Load
+from waiting import wait_until
 
 LEASES_OVER = 1.0  # elections start 150 to 300 ms after the last heartbeat
 
@@ -71,3 +73,39 @@ def test_flushall_is_repeated_if_the_link_to_the_leader_breaks(steady):
         assert client.flushall() and client.dbsize() == 0
     finally:
         leader.resume()
+
+
+def send_and_hang_up(connection, request):
+    with connection:
+        connection.sendall(request)
+
+
+def test_a_node_that_resumes_drops_the_commands_of_clients_that_have_hung_up(cluster):
+    node = cluster.followers()[0]
+    other = redis.Redis(port=cluster.leader().resp, socket_timeout=60)
+    other.rpush("jobs", "a", "b", "c")
+
+    def connect(port=node.resp):
+        return socket.create_connection(("127.0.0.1", port), 60)
+
+    gone, patient = connect(), connect()
+    for connection in gone, patient:
+        connection.sendall(b"PING\r\n")
+        assert connection.recv(100) == b"+PONG\r\n"
+    node.pause()
+    send_and_hang_up(gone, b"LPOP jobs\r\n")
+    send_and_hang_up(connect(), b"LPOP jobs\r\n")  # only the kernel has accepted this one
+    send_and_hang_up(connect(node.http), b"DELETE /v1/kv/jobs HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+    patient.sendall(b"LPOP jobs\r\n")
+    time.sleep(3.2)
+    node.resume()
+    with patient:
+        assert patient.recv(100) == b"$1\r\na\r\n"
+    cluster.wait_healthy()
+    assert other.lrange("jobs", 0, -1) == [b"b", b"c"]
+
+    def is_served_without_a_pause():
+        send_and_hang_up(connect(), b"SET fired 1\r\n")
+        return other.get("fired")
+
+    wait_until(is_served_without_a_pause)
