@@ -93,7 +93,9 @@ void PeerLink::connect(const Endpoints& endpoints) {
   asio::async_connect(
       socket_, endpoints,
       [self = shared_from_this()](const error_code& error, const asio::ip::tcp::endpoint&) {
-        if (error) {
+        if (error == asio::error::connection_refused) {
+          self->close_and_notify(CloseReason::kNoListener);
+        } else if (error) {
           self->close_and_notify(CloseReason::kBroken);
         } else if (self->state_ != State::kClosed) {
           self->start_deadline(self->options_.hello_timeout);

@@ -40,6 +40,7 @@ class PeerLink;
 
 enum class CloseReason : uint8_t {
   kBroken,       // the peer or the network closed the connection
+  kNoListener,   // the host has refused the TCP connection
   kRefused,      // the hello was not acceptable
   kDuplicate,    // another connection to the same node is kept
   kDuplicateId,  // two processes claim the same node number

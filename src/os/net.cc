@@ -86,6 +86,7 @@ class Net::Core final : public LinkDelegate {
     // rejection.
     std::string duplicate_address = {};
     Instant rejected_at = {};
+    uint64_t refused_dials = 0;  // in a row, since the last link
   };
   // Returns a peer that has recently rejected this process for using the same node number as
   // another process. Returns null if there is no such peer.
@@ -248,6 +249,7 @@ void Net::Core::set_peer(NodeId id, const std::string& address) {
     return;
   }
   peer.alternate_address = std::exchange(peer.address, address);
+  peer.refused_dials = 0;
   peer.redial_delay = options_.redial_min;
   if (peer.link == nullptr && peer.dialing == nullptr) {
     dial_later(id, peer, options_.self < id ? Duration() : kHigherIdDialDelay);
@@ -379,6 +381,7 @@ std::optional<CloseReason> Net::Core::on_hello(PeerLink& link, const Hello& hell
     peer.link = take_handshaking(link);
   }
   ASSERT(peer.link.get() == &link);
+  peer.refused_dials = 0;
   loop_.cancel(std::exchange(peer.redial_timer, env::TimerId::kNone));
   if (older != nullptr) {
     notify_link_state(hello.from, false);
@@ -410,6 +413,8 @@ void Net::Core::on_closed(PeerLink& link, CloseReason reason) {
   Peer& peer = found->second;
   if (peer.dialing.get() == &link) {
     peer.dialing = nullptr;
+    const bool is_refused = reason == CloseReason::kNoListener && peer.link == nullptr;
+    peer.refused_dials = is_refused ? peer.refused_dials + 1 : 0;
     if (!peer.alternate_address.empty()) {
       peer.address.swap(peer.alternate_address);
     }
@@ -429,6 +434,7 @@ void Net::Core::on_closed(PeerLink& link, CloseReason reason) {
 void Net::Core::count_close_reason(CloseReason reason) {
   switch (reason) {
     case CloseReason::kBroken:
+    case CloseReason::kNoListener:
     case CloseReason::kTimeout: return;
     case CloseReason::kRefused: ++counters_.refused_hello; return;
     case CloseReason::kDuplicate: ++counters_.links_replaced; return;
@@ -577,6 +583,12 @@ bool Net::is_connected(NodeId peer) const {
   const auto found = core_->peers_.find(peer);
   return found != core_->peers_.end() && found->second.link != nullptr &&
          found->second.link->is_up();
+}
+
+bool Net::refuses_connections(NodeId peer) const {
+  const auto found = core_->peers_.find(peer);
+  return found != core_->peers_.end() &&
+         found->second.refused_dials >= (found->second.alternate_address.empty() ? 1u : 2u);
 }
 
 std::string Net::duplicate_node_address() const {

@@ -86,6 +86,9 @@ class Net final : public env::Net {
   [[nodiscard]] size_t queued_bytes(NodeId peer) const override;
 
   [[nodiscard]] bool is_connected(NodeId peer) const;
+  // True if the peer has no link, and its host has refused the last connection to each of its
+  // addresses. Unlike silence, this shows that its process has exited.
+  [[nodiscard]] bool refuses_connections(NodeId peer) const;
   // If a peer rejects this process because another one has the same node number, returns the
   // address of that other process. Otherwise returns "".
   [[nodiscard]] std::string duplicate_node_address() const;

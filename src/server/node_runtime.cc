@@ -439,14 +439,7 @@ Status NodeRuntime::open_node() {
   placement_ = std::make_unique<node::PlacementDriver>(*node_, clock_, *loop_, placement);
   kv_ = std::make_unique<kv::Api>(*node_);
   keyspace_binder_ = std::make_unique<DefaultKeyspaceBinder>(*node_, *kv_);
-  spill_monitor_ = std::make_unique<SpillMonitor>(
-      SpillMonitor::Dependencies{config_, *node_, spill_->table_budget(), metrics_, log_});
-  memory_monitor_ = std::make_unique<MemoryMonitor>(
-      MemoryMonitor::Dependencies{*node_, *disk_, *kv_, *spill_monitor_, metrics_, log_},
-      memory_limits(config_));
-  disk_monitor_ = std::make_unique<DiskMonitor>(
-      DiskMonitor::Dependencies{config_, *node_, spill_->table_budget().blocks, metrics_, log_});
-  long_commands_ = std::make_unique<LongCommandMonitor>(*node_, log_);
+  open_monitors();
   skip_voting_ = std::make_unique<SkipVoting>(*node_, *disk_);
   backups_ = std::make_unique<Backups>(Backups::Dependencies{*node_, *kv_, *placement_, log_});
   placement_->set_log_keeper_lookup(std::bind_front(&Backups::find_log_keepers, backups_.get()));
@@ -470,6 +463,18 @@ Status NodeRuntime::open_node() {
                      {"replicas", node_->group_ids().size()},
                      {"took_ms", (clock_.now() - started_at).millis()}});
   return Status::success();
+}
+
+void NodeRuntime::open_monitors() {
+  spill_monitor_ = std::make_unique<SpillMonitor>(
+      SpillMonitor::Dependencies{config_, *node_, spill_->table_budget(), metrics_, log_});
+  memory_monitor_ = std::make_unique<MemoryMonitor>(
+      MemoryMonitor::Dependencies{*node_, *disk_, *kv_, *spill_monitor_, metrics_, log_},
+      memory_limits(config_));
+  disk_monitor_ = std::make_unique<DiskMonitor>(
+      DiskMonitor::Dependencies{config_, *node_, spill_->table_budget().blocks, metrics_, log_});
+  long_commands_ = std::make_unique<LongCommandMonitor>(*node_, log_);
+  subscription_monitor_ = std::make_unique<SubscriptionMonitor>(*node_, *net_, *kv_);
 }
 
 // Checks the configured cluster id against `cluster`, the id in the data directory. The default id
@@ -573,6 +578,9 @@ Status NodeRuntime::open_http() {
   }
   options.authenticator = authenticator_.get();
   options.on_deletion = std::bind_front(&NodeRuntime::record_deletion, this);
+  options.is_keyspace_known = [this](const std::string& name) {
+    return keyspaces_->resolve_locally(name).has_value();
+  };
   options.cluster_identity = [this] { return admin_->cluster_id(); };
   options.on_timeout = [this](GroupId group, Instant started_at, const http::RouteDoc& route,
                               const Caller* caller) {
@@ -806,6 +814,7 @@ void NodeRuntime::poll_health() {
   }
   poll_memory(now);
   disk_monitor_->poll(now);
+  subscription_monitor_->poll(now);
   backups_->poll(now,
                  disk_monitor_->is_low_on_space() ? 0 : config_.backup_log_max / config_.processes);
   long_commands_->poll(now, resp_ == nullptr ? nullptr : &resp_->server());

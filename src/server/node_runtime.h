@@ -40,6 +40,7 @@
 #include "server/config/descriptor_budget.h"
 #include "server/logger.h"
 #include "server/monitors/cluster_event_logger.h"
+#include "server/monitors/subscription_monitor.h"
 #include "server/services/default_keyspace_binder.h"
 #include "server/services/services.h"
 #include "state/registry.h"
@@ -133,6 +134,7 @@ class NodeRuntime {
   [[nodiscard]] Status prepare_crash_guard(node::Options& options);
   void open_spill_files();
   void register_machines();
+  void open_monitors();
   void open_console();
   [[nodiscard]] Status open_loop();
   [[nodiscard]] Status open_node();
@@ -211,6 +213,7 @@ class NodeRuntime {
   std::unique_ptr<kv::Api> kv_;
   std::unique_ptr<DefaultKeyspaceBinder> keyspace_binder_;  // tells kv_ which groups store the keys
   std::unique_ptr<kv::Keyspaces> keyspaces_;
+  std::unique_ptr<SubscriptionMonitor> subscription_monitor_;
   std::shared_ptr<listener::TlsServerContext> tls_;          // for clients; null without TLS
   std::map<std::string_view, login::Budget> login_budgets_;  // by the name of the client port
   http::Router router_;

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests pub/sub, client tracking and SENTINEL on three nodes, also while nodes are killed."""
 
+import contextlib
 import json
 import re
 import socket
@@ -13,6 +14,7 @@ import redis
 import redis.sentinel
 
 from cluster import GROUPS, STEADY, WITH_SENTINEL, Cluster
+from redis_flows import FLOW_WITHIN, LIBRARIES, Program
 from redis_link import Link, until
 from waiting import wait_until
 
@@ -285,6 +287,77 @@ def test_no_message_is_lost_or_doubled_when_the_leader_is_killed(directory, keep
             assert [int(link.read()[2]) for _ in range(600)] == list(range(600))
             assert link.ask("unsubscribe") == ["unsubscribe", "numbers", 0]
         keep(cluster)
+
+
+@pytest.mark.parametrize("victim", ["leader", "follower"])
+def test_the_subscribers_of_a_killed_node_are_dropped_and_no_others(directory, timed, victim):
+    with Cluster(directory, settings=ONE_PARTITION) as cluster:
+        leader, others = home_leader(cluster.start().wait_settled())
+        killed = leader if victim == "leader" else others[0]
+        assert killed.client(60).post("/v1/keyspaces", {"name": "fast", "volatile": True}).ok
+        setups = [(), ("kv.use fast",)]
+        links = {
+            node: [Link(node, *setup, "subscribe news") for setup in setups]
+            for node in cluster.nodes.values()
+        }
+        senders = [Link(others[1], *setup) for setup in setups]
+        killed.kill()
+        killed_at = time.monotonic()
+        until(cluster, senders[0], "pubsub numsub news", ["news", 2])
+        # A volatile keyspace loses all subscriptions with its leader.
+        wait_until(lambda: senders[1].ask("pubsub numsub news") in (["news", 0], ["news", 2]))
+        assert not timed or time.monotonic() - killed_at < 2
+        assert senders[0].ask("publish news 1") == 2
+        assert [links[node][0].read()[2] for node in cluster.running()] == ["1", "1"]
+
+
+def test_the_subscribers_of_a_node_that_returns_as_a_new_process_are_dropped(directory, timed):
+    """The other nodes are paused meanwhile, so they never see the port refuse a connection."""
+    with Cluster(directory, settings=ONE_PARTITION) as cluster:
+        leader, (restarted, other) = home_leader(cluster.start().wait_settled())
+        with contextlib.closing(Link(restarted, "subscribe old")):
+            leader.pause()
+            other.pause()
+            restarted.kill()
+        restarted.start()
+        wait_until(lambda: restarted.status() is not None)
+        leader.resume()
+        other.resume()
+        resumed_at = time.monotonic()
+        cluster.wait_healthy()
+        link, sender = Link(restarted, "subscribe new"), Link(other)
+        until(cluster, sender, "pubsub numsub old new", ["old", 0, "new", 1])
+        assert not timed or time.monotonic() - resumed_at < 5
+        assert sender.ask("publish new 1") == 1 and link.read()[2] == "1"
+
+
+@pytest.mark.soak
+def test_socket_io_fetches_the_sockets_of_all_servers_after_a_kill(cluster, tmp_path):
+    nodes = list(cluster.nodes.values())
+    with Program(LIBRARIES["socket.io"](), tmp_path) as program:
+        servers = program.start("restart", [node.resp for node in nodes])
+        wait_until(lambda: "connected" in program.logs())
+        nodes[0].kill()
+        nodes[0].start()
+        assert servers.wait(FLOW_WITHIN) == 0, program.logs()
+
+
+@pytest.mark.soak
+def test_an_election_does_not_restart_the_wait_for_a_silent_node(directory):
+    with Cluster(directory, settings=ONE_PARTITION) as cluster:
+        leader, (silent, other) = home_leader(cluster.start().wait_settled())
+        links = [Link(node, "subscribe news") for node in (leader, other, silent)]
+        sender = Link(other)
+        silent.pause()
+        paused_at = time.monotonic()
+        time.sleep(7)
+        moved = leader.client(60).post("/cluster/transfer", {"group": 1, "to": other.number})
+        assert moved.ok, moved
+        until(cluster, sender, "pubsub numsub news", ["news", 2])
+        assert 8.5 < time.monotonic() - paused_at < 13
+        assert sender.ask("publish news 1") == 2
+        assert [link.read()[2] for link in links[:2]] == ["1", "1"]
+        silent.resume()
 
 
 @pytest.mark.soak

@@ -254,6 +254,14 @@ bool State::has_lease(std::string_view subject) const {
   return parse_whole_number(subject, listener) && rows_.subscriptions_of(listener) > 0;
 }
 
+std::vector<uint64_t> State::listeners() const {
+  std::vector<uint64_t> ids;
+  for (const auto& [id, subscriptions] : rows_.subscribed_nodes()) {
+    ids.push_back(id);
+  }
+  return ids;
+}
+
 // ---- scheduling of background work --------------------------------------------------------------
 
 Stamp State::next_due() const {

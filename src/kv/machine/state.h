@@ -155,6 +155,8 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // `out`, so that the leader renews the lease.
   void append_renewed_leases(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_lease(std::string_view subject) const;
+  // Returns the ids of the listeners that have subscriptions (redis/messages.h).
+  [[nodiscard]] std::vector<uint64_t> listeners() const;
   // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
   // command such as BLPOP.
   [[nodiscard]] uint64_t wake_count() const { return sequencer_.wake_count(); }

@@ -192,7 +192,7 @@ struct SweepDeleted {
 
 // Removes the Pub/Sub subscriptions of a node process (a listener, see redis/messages.h). The
 // leader proposes it when that process has sent no RenewSubscriptions heartbeat for
-// kListenerHeartbeatTimeout.
+// kListenerHeartbeatTimeout, or is known to have exited.
 struct DropSubscriptions {
   using Answer = AdminResult;
   uint64_t listener = 0;

@@ -36,11 +36,13 @@ bool Peers::remove(NodeId peer) {
   round_trip_times_.remove_peer(peer);
   active_peers_.erase(peer);
   reports_.erase(peer);
+  incarnations_.erase(peer);
   context_.clock.remove_peer(peer);
   return true;
 }
 
 void Peers::set_link(NodeId peer, bool up) {
+  incarnations_.erase(peer);
   std::erase(connected_, peer);
   if (up) {
     connected_.push_back(peer);
@@ -138,7 +140,19 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
   report.memory.refuses_producers = reader.boolean();
   if (reader.ok()) {
     reports_[from] = report;
+    incarnations_[from] = Reader(heartbeat).u64();
   }
+}
+
+std::optional<uint64_t> Peers::incarnation_of(NodeId node) const {
+  if (node == context_.options.id) {
+    return incarnation_;
+  }
+  const auto found = incarnations_.find(node);
+  if (found == incarnations_.end()) {
+    return std::nullopt;
+  }
+  return found->second;
 }
 
 HeartbeatReport Peers::report_of(NodeId node) const {

@@ -9,6 +9,7 @@
 
 #include <algorithm>
 #include <map>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -148,6 +149,7 @@ class Peers {
   Peers(Context& context, PeerOutboxes& outboxes, uint64_t incarnation, uint8_t level)
       : context_(context),
         outboxes_(outboxes),
+        incarnation_(incarnation),
         format_level_(level),
         liveness_(context.options.raft.election_timeout_max, incarnation, level) {}
 
@@ -200,6 +202,9 @@ class Peers {
   [[nodiscard]] bool is_alive(NodeId node) const {
     return node == context_.options.id || liveness_.is_alive(node, context_.clock.now());
   }
+  // Returns the number that identifies the running process of a node (rpc/heartbeat.h), or nothing
+  // if no heartbeat has arrived since the link to that node last changed.
+  [[nodiscard]] std::optional<uint64_t> incarnation_of(NodeId node) const;
   // True if this node was removed from the cluster.
   [[nodiscard]] bool is_removed() const { return is_removed_; }
   [[nodiscard]] const rpc::RoundTripTimes& round_trip_times() const { return round_trip_times_; }
@@ -235,6 +240,7 @@ class Peers {
 
   Context& context_;
   PeerOutboxes& outboxes_;
+  const uint64_t incarnation_;
   const uint8_t format_level_;
   std::vector<NodeId> peers_;
   std::vector<NodeId> connected_;
@@ -245,6 +251,7 @@ class Peers {
   HeartbeatReport own_report_ = {.flush_time = {},
                                  .timestamp_skew = HeartbeatReport::TimestampSkew::kUnknown};
   std::map<NodeId, HeartbeatReport> reports_;
+  std::map<NodeId, uint64_t> incarnations_;  // as reported over the current link
   // True if any node reported a write rate limit at the time of the last send_heartbeats().
   bool is_any_rate_limited_ = false;
   std::map<NodeId, Instant> active_peers_;  // peers that get frequent heartbeats, and until when

@@ -67,6 +67,8 @@ class Topology {
   // True if this node leads the group. Writes from this node then need no forwarding, so they are
   // applied in the order in which they were sent.
   [[nodiscard]] virtual bool is_leader_of(GroupId group) = 0;
+  // Turns a random number into an id under which the groups can store subscriptions of this node.
+  [[nodiscard]] virtual uint64_t make_listener_id(uint64_t random) { return random; }
   // Asks another node for its part of CLIENT LIST (Frontend::list_clients).
   virtual void request_client_list(NodeId, UniqueFunction<void(std::string_view lines)> done) {
     done("");

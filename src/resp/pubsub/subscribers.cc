@@ -404,7 +404,8 @@ bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic
     // The Raft groups store this node's subscriptions under a listener id, which must be unique in
     // the cluster. Mix in the node's id, because nodes that start at about the same time may draw
     // the same random numbers.
-    const uint64_t listener = mix64(backend_.random() + topology_.view().self.value());
+    const uint64_t listener =
+        topology_.make_listener_id(mix64(backend_.random() + topology_.view().self.value()));
     keyspace_subscribers.registrar = std::make_unique<SubscriptionRegistrar>(
         backend_, feed_, keyspace, listener,
         [this, &keyspace_subscribers](GroupId group, const kv::Change& message) {

@@ -30,6 +30,7 @@ class RespTopology final : public resp::Topology {
 
   [[nodiscard]] resp::ClusterView view() override;
   [[nodiscard]] bool is_leader_of(GroupId group) override;
+  [[nodiscard]] uint64_t make_listener_id(uint64_t random) override;
   void request_client_list(NodeId node, UniqueFunction<void(std::string_view lines)> done) override;
   void request_cursor(uint64_t cursor, UniqueFunction<void(std::string_view)> done) override;
   void request_sentinels(UniqueFunction<void(std::vector<resp::NodeView>)> done) override;

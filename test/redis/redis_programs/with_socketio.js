@@ -2,6 +2,7 @@
 const assert = require("assert");
 const { once } = require("events");
 const http = require("http");
+const { setTimeout } = require("timers/promises");
 const { createAdapter } = require("@socket.io/redis-adapter");
 const Redis = require("ioredis");
 const { Server } = require("socket.io");
@@ -20,7 +21,7 @@ async function serve(port, number) {
   client.on("count", (answer) => answer(number));
   await once(client, "connect");
   await subscriber.ping();
-  return { server, client };
+  return { server, client, publisher, subscriber };
 }
 
 async function flow() {
@@ -35,4 +36,20 @@ async function flow() {
   process.exit(0);
 }
 
-flow();
+// The first node is killed and restarted once this has printed a line. fetchSockets() waits for as
+// many servers as PUBSUB NUMSUB counts, so it times out if the old subscriptions still count.
+async function restart() {
+  const all = await Promise.all(process.env.PORTS.split(" ").map(serve));
+  const { publisher, subscriber } = all[0];
+  const reconnected = [publisher, subscriber].map(
+    (connection) => new Promise((resolve) => connection.on("error", () => {}).once("ready", resolve)),
+  );
+  console.log("connected");
+  await Promise.all(reconnected);
+  await subscriber.ping();
+  await setTimeout(2000);
+  assert.equal((await all[1].server.in("room").fetchSockets()).length, 3);
+  process.exit(0);
+}
+
+({ flow, restart })[process.argv[2]]();
