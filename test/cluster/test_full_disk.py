@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A node with a nearly full disk refuses only the writes that add data. A node with a full disk
-exits and says why. The others continue, and the node recovers when it is restarted with free
-space."""
+"""If the disks of a majority are nearly full, the nodes refuse only the writes that add data. A node
+with a full disk exits and says why. The others continue, and the node recovers when it is restarted
+with free space."""
 
 import contextlib
 import os
 import pathlib
+import shutil
 import subprocess
 import time
 
@@ -16,6 +17,7 @@ from client import Lost, NotSent
 from cluster import BINARY
 from disks import small_cluster, small_disks
 from load import Load
+from waiting import wait_until
 
 __all__ = ["small_disks"]  # imported fixture
 
@@ -111,6 +113,33 @@ def is_refused(client, key):
     except redis.OutOfMemoryError as error:
         assert "disk space" in str(error) and "memory" not in str(error)
         return True
+
+
+def test_one_nearly_full_disk_stops_no_writes_and_a_second_one_does(directory, small_disks, keep):
+    def leave_little_room(number):
+        disk = small_disks[number - 1]
+        (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - (5 << 20)))
+        warning = f"The disk of node {number} is nearly full"
+        for node in cluster.nodes.values():
+            wait_until(lambda node=node: any(warning in each for each in node.status()["warnings"]))
+
+    with small_cluster(directory, {n: small_disks[n - 1] for n in (1, 2)}) as cluster:
+        nodes = cluster.start().nodes.values()
+        clients = [redis.Redis(port=node.resp, socket_timeout=60) for node in nodes]
+        leave_little_room(1)
+        for number in range(240):  # more than the disk has left, so the log must be compacted
+            client = clients[number % 3]
+            assert not is_refused(client, f"key-{number}")
+            client.delete(f"key-{number}")
+            if number % 20 == 0:
+                wait_until(lambda: shutil.disk_usage(small_disks[0]).free > 2 << 20)
+        assert cluster.nodes[1].ready()
+        leave_little_room(2)
+        for client in clients:
+            wait_until(lambda client=client: is_refused(client, os.urandom(8).hex()))
+        (small_disks[1] / "ballast").unlink()
+        wait_until(lambda: not is_refused(clients[0], "again"))
+        keep(cluster)
 
 
 @pytest.mark.parametrize("small", [(1, 2, 3), (2, 3)], ids=["all", "others"])

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <map>
+#include <utility>
 
 #include "server/monitors/set_metric.h"
 #include "server/services/all_services.h"
@@ -52,14 +53,20 @@ void DiskMonitor::poll(Instant now) {
   }
   const uint64_t reserve = reserve_bytes(groups, space->total_bytes);
   state_bytes_max_ = room_for_state(groups, *space);
-  const uint64_t needed =
-      reserve + (shortage_ == DiskShortage::kLocal ? reserve / kHysteresisDivisor : 0);
-  if (space->free_bytes < needed) {
-    set_shortage(DiskShortage::kLocal, space->free_bytes, reserve);
+  const uint64_t needed = reserve + (is_low_on_space_ ? reserve / kHysteresisDivisor : 0);
+  const bool was_low = std::exchange(is_low_on_space_, space->free_bytes < needed);
+  deps_.node.report_short_of_disk(is_low_on_space_);
+  const bool has_refused = std::exchange(refuses_growth_, lacks_majority_with_space(groups));
+  if (was_low != is_low_on_space_ || has_refused != refuses_growth_) {
+    node::Node::ServiceSet refused;
+    for (const verb::ServiceInfo& service : all_services()) {
+      refused.set(static_cast<size_t>(service.id), refuses_growth_);
+    }
+    deps_.node.set_short_of_disk(refused);
+    log_state(space->free_bytes, reserve);
+  }
+  if (is_low_on_space_) {
     compact_log(groups, space->free_bytes, now);
-  } else {
-    set_shortage(are_peers_low_on_space(groups) ? DiskShortage::kPeers : DiskShortage::kNone,
-                 space->free_bytes, reserve);
   }
   Metrics& metrics = deps_.metrics;
   set_gauge(metrics, "quorate_disk_free_bytes",
@@ -67,7 +74,7 @@ void DiskMonitor::poll(Instant now) {
   set_gauge(metrics, "quorate_disk_bytes", "Size of the data directory's file system.",
             space->total_bytes);
   set_gauge(metrics, "quorate_disk_reserve_bytes",
-            "Free space below which writes that add data are rejected.", reserve);
+            "Free space below which the disk counts as nearly full.", reserve);
 }
 
 // Returns the free space that the node must keep, which is the sum of three amounts. (1) The log
@@ -118,33 +125,28 @@ uint64_t DiskMonitor::room_for_state(const std::vector<GroupId>& groups,
   return (room - std::min(room, log_reserve_bytes(space.total_bytes))) / kDiskBytesPerStateByte;
 }
 
-bool DiskMonitor::are_peers_low_on_space(const std::vector<GroupId>& groups) const {
+bool DiskMonitor::lacks_majority_with_space(const std::vector<GroupId>& groups) const {
   const node::Peers& peers = deps_.node.peers();
-  const auto is_low = [&](NodeId node) {
-    return node != deps_.node.id() && peers.report_of(node).is_short_of_disk;
-  };
-  return std::ranges::any_of(peers.all(), is_low) && std::ranges::any_of(groups, [&](GroupId id) {
-           const std::vector<NodeId>& voters = deps_.node.group(id)->raft().config().voters;
-           const auto count = static_cast<size_t>(std::ranges::count_if(voters, is_low));
-           return count != 0 && 2 * count >= voters.size();
-         });
+  const auto is_low = [&](NodeId node) { return peers.report_of(node).is_short_of_disk; };
+  if (!is_low_on_space_ && std::ranges::none_of(peers.all(), is_low)) {
+    return false;
+  }
+  return std::ranges::any_of(groups, [&](GroupId id) {
+    const std::vector<NodeId>& voters = deps_.node.group(id)->raft().config().voters;
+    const auto count = static_cast<size_t>(std::ranges::count_if(voters, is_low));
+    return count != 0 && 2 * count >= voters.size();
+  });
 }
 
-void DiskMonitor::set_shortage(DiskShortage shortage, uint64_t free_bytes, uint64_t reserve) {
-  if (shortage == shortage_) {
-    return;
-  }
-  shortage_ = shortage;
-  node::Node::ServiceSet refused;
-  for (const verb::ServiceInfo& service : all_services()) {
-    refused.set(static_cast<size_t>(service.id), shortage != DiskShortage::kNone);
-  }
-  deps_.node.set_short_of_disk(refused);
-  deps_.node.report_short_of_disk(shortage == DiskShortage::kLocal);
-  const char* message = "writes that add data are accepted again";
-  if (shortage == DiskShortage::kLocal) {
+void DiskMonitor::log_state(uint64_t free_bytes, uint64_t reserve) const {
+  const char* message = "the disk has room, and writes that add data are accepted";
+  if (is_low_on_space_ && refuses_growth_) {
     message = "the disk is nearly full, so writes that add data are refused";
-  } else if (shortage == DiskShortage::kPeers) {
+  } else if (is_low_on_space_) {
+    message =
+        "the disk is nearly full; writes are accepted, because a majority of the replicas has "
+        "room, but this node exits if its disk fills completely";
+  } else if (refuses_growth_) {
     message = "the disks of other nodes are nearly full, so writes that add data are refused";
   }
   deps_.log.warning("disk",
@@ -167,13 +169,16 @@ void DiskMonitor::compact_log(const std::vector<GroupId>& groups, uint64_t free_
   for (const GroupId id : groups) {
     node::Group& group = *deps_.node.group(id);
     // Skip a snapshot that would not fit, because it would use up the space that the log needs.
-    // Estimate its size from the previous snapshot, since the state cannot grow while the disk is
-    // nearly full. state_bytes() would be too high an estimate, because it includes the history of
-    // recent changes, which snapshots omit.
+    // state_bytes() can be too high an estimate, because it includes the history of recent changes,
+    // which snapshots omit. The previous snapshot plus the growth since then is another one.
     const uint64_t bytes = group.machine().state_bytes();
-    const auto previous = snapshot_bytes.find(id);
-    if ((previous == snapshot_bytes.end() ? bytes : std::min(bytes, previous->second)) <
-        free_bytes) {
+    uint64_t estimate = bytes;
+    if (const auto previous = snapshot_bytes.find(id); previous != snapshot_bytes.end()) {
+      const uint64_t growth =
+          refuses_growth_ ? 0 : deps_.node.storage().retention().live_bytes_of(id);
+      estimate = std::min(bytes, previous->second + std::min(bytes, growth));
+    }
+    if (estimate < free_bytes) {
       state_bytes += bytes;
       group.request_snapshot();
     }
