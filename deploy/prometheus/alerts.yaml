@@ -31,8 +31,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot serve linearizable requests"
           action: "GET /readyz shows the reason."
+      # A node that is cut off sees no leaders either. In a real outage, most nodes report it.
       - alert: QuorateNoLeader
-        expr: max(quorate_node_groups_leaderless) > 0
+        expr: count(quorate_node_groups_leaderless > 0) > count(quorate_node_groups_leaderless) / 2
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -58,7 +59,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is busy more than 80 % of the time"
-          action: "Add processes or machines, and spread the load over more groups; see docs/reference/capacity.md."
+          action: "Add processes or hosts, and spread the load over more groups; see docs/reference/capacity.md."
       - alert: QuorateHighErrorRate
         expr: |
           ((sum(rate(quorate_http_requests_total{status="5xx",route!~"GET /(readyz|healthz)"}[5m])) or vector(0))
@@ -276,13 +277,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has little free space for the next snapshot"
-          action: "Writes that add data will soon be refused. Free some space, or enlarge the disk. Never delete files in the data directory."
+          action: "The disk will soon be nearly full. Free some space, or enlarge the disk. Never delete files in the data directory."
       - alert: QuorateDiskFull
         expr: quorate_disk_free_bytes < quorate_disk_reserve_bytes
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses writes that add data, because its disk is nearly full"
-          action: "Delete keys, or enlarge the disk. Reads, deletions and backups still work: docs/reference/sizing.md."
+          summary: "The disk of {{ $labels.instance }} is nearly full"
+          action: "Delete keys, or enlarge the disk. The node exits if the disk fills completely, and writes that add data are refused if a majority is nearly full: docs/reference/sizing.md."
       - alert: QuorateQueueBacklog
         expr: sum(quorate_queue_waiting_messages) > 100000 and deriv(sum(quorate_queue_waiting_messages)[15m:1m]) > 0
         for: 15m

@@ -77,8 +77,6 @@ std::vector<std::vector<std::string>> fit_to_width(
 
 namespace {
 
-constexpr size_t kLineWidth = 80;
-
 // UTF-8 continuation bytes have the form 10xxxxxx.
 bool is_utf8_start_byte(char byte) { return (byte & 0xc0) != 0x80; }
 
@@ -95,12 +93,12 @@ size_t width_of(std::string_view text) {
   return static_cast<size_t>(std::ranges::count_if(text, is_utf8_start_byte));
 }
 
-std::string wrapped(std::string_view text, size_t indent) {
+std::string wrapped(std::string_view text, size_t indent, size_t width) {
   std::string lines;
   while (!text.empty()) {
     size_t end = text.size();
-    if (indent + end > kLineWidth) {
-      end = text.rfind(' ', kLineWidth - indent);
+    if (indent + end > width) {
+      end = text.rfind(' ', width - indent);
       end = std::min(end == std::string_view::npos ? text.find(' ') : end, text.size());
     }
     lines.append(text.substr(0, end)) += '\n';

@@ -33,9 +33,9 @@ namespace quorate::cli {
 // Counts characters, not bytes.
 [[nodiscard]] size_t width_of(std::string_view text);
 
-// Wraps a text for a terminal of 80 columns. The text starts at column `indent`, and so do its
+// Wraps a text for a terminal of `width` columns. The text starts at column `indent`, and so do its
 // further lines.
-[[nodiscard]] std::string wrapped(std::string_view text, size_t indent = 0);
+[[nodiscard]] std::string wrapped(std::string_view text, size_t indent = 0, size_t width = 80);
 // Wraps each paragraph of a text like wrapped(). Lines that begin with a space stay as they are.
 [[nodiscard]] std::string wrapped_paragraphs(std::string_view text);
 // Formats a name and its explanation, which starts at `column`.

@@ -289,9 +289,9 @@ constexpr ParameterDoc kPageParameters[] = {
      "With consistency=bounded: how stale the list may be."}};
 constexpr ParameterDoc kRightsParameters[] = {
     {"service", ParameterLocation::kQuery, "string",
-     "Also return the caller's rights in this service, in the field \"may\"."},
+     "Also return the caller's permissions in this service, in the field \"may\"."},
     {"prefix", ParameterLocation::kQuery, "string",
-     "Return the rights for names with this prefix. Default: all names."}};
+     "Return the permissions for names with this prefix. Default: all names."}};
 constexpr std::string_view kUserExample =
     R"({"password":"...","grants":[{"service":"kv","prefix":"app/","rights":["read","write"],)"
     R"("deny":["dangerous"]}]})";
@@ -307,8 +307,9 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/access/self",
       .group = "Access",
-      .summary = "Show the authenticated user or token, and list the services for which rights can "
-                 "be granted.",
+      .summary =
+          "Show the authenticated user or token, and list the services for which permissions can "
+          "be granted.",
       .parameters = kRightsParameters,
       .response_example = R"({"controlled":true,"name":"ada","administers":false,)"
                           R"("services":["kv","lock","queue"]})"},
@@ -316,7 +317,7 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/access/users",
       .group = "Access",
-      .summary = "List users and their rights, one page at a time.",
+      .summary = "List users and their permissions, one page at a time.",
       .parameters = kPageParameters,
       .response_example = kUsersExample,
       .access = RouteAccess::kAdmin},
@@ -342,7 +343,8 @@ constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/access/tokens",
       .group = "Access",
-      .summary = "List tokens and their rights, one page at a time. The secrets are not returned.",
+      .summary =
+          "List tokens and their permissions, one page at a time. The secrets are not returned.",
       .parameters = kPageParameters,
       .response_example = kTokensExample,
       .access = RouteAccess::kAdmin},

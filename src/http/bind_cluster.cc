@@ -392,7 +392,7 @@ constexpr ParameterDoc kIdParameters[] = {
 constexpr ParameterDoc kRemoveParameters[] = {
     {"id", ParameterLocation::kPath, "integer", "The node's number."},
     {"force", ParameterLocation::kQuery, "boolean",
-     "Remove the node at once, without moving its replicas first. Use this for a machine that will "
+     "Remove the node at once, without moving its replicas first. Use this for a host that will "
      "not come back."}};
 constexpr std::string_view kMoveCountsExample =
     R"({"node":4,"replicas_to_move":9,"leaders_to_move":3,"generation":17})";

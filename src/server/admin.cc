@@ -453,10 +453,13 @@ void NodeAdmin::fetch_fresh_status(UniqueFunction<void(const http::ClusterStatus
           }
         }));
   }
-  all.then([badly_connected = find_badly_connected(deps_.node),
+  all.then([this, badly_connected = find_badly_connected(deps_.node),
             down_groups = outages_.down_for(kLeaderlessReadyGrace),
             done = std::move(done)](http::ClusterStatus& confirmed) mutable {
     mark_must_run_nodes(confirmed, badly_connected, down_groups);
+    if (const meta::ClusterMap* const cluster_map = map()) {
+      confirmed.redundancy = describe_redundancy(*cluster_map, confirmed);
+    }
     done(confirmed);
   });
 }
@@ -523,9 +526,12 @@ void NodeAdmin::add_warnings(const meta::ClusterMap& map, http::ClusterStatus& s
           "Node {} is near its memory limit, so pushes onto lists are refused.", node.id));
     }
     if (report.is_short_of_disk) {
-      status.warnings.push_back(str_format(
-          "The disk of node {} is nearly full, so writes that add data are refused there.",
-          node.id));
+      const bool is_refused =
+          deps_.node.memory_shortage_error(state::ServiceId::kKv).reason() == Reason::kDiskFull;
+      status.warnings.push_back(str_format("The disk of node {} is nearly full{}.", node.id,
+                                           is_refused
+                                               ? ", so writes that add data are refused"
+                                               : ". The node exits if the disk fills completely"));
     }
   }
   for (const NodeId id : find_badly_connected(deps_.node)) {
@@ -560,7 +566,7 @@ bool NodeAdmin::all_processes_ready(std::string& reason) {
       reason = unready_reason(sibling, Instant());
     }
     if (!reason.empty()) {
-      reason = str_format("node {} of this machine is not ready: {}", sibling, reason);
+      reason = str_format("node {} of this host is not ready: {}", sibling, reason);
       return false;
     }
   }

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A new cluster chooses its replication factor, and says how many machines it can lose."""
+"""A new cluster chooses its replication factor, and says how many hosts it can lose."""
 
 import pytest
 
@@ -7,9 +7,7 @@ from cluster import Cluster
 from load import Load
 from membership import ask, in_zones, start_machines, voters, wait_for_line, wait_for_status
 
-GROWN = (
-    "The cluster can lose 1 machine. 'quorate cluster set-replication 5' would raise that to 2.\n"
-)
+GROWN = "The cluster can lose 1 host. 'quorate cluster set-replication 5' would raise that to 2.\n"
 
 
 def wait_for_replicas(cluster, count):
@@ -33,12 +31,12 @@ def test_five_nodes_survive_the_loss_of_two(directory, settings):
     with Cluster(directory, count=5, settings=settings) as cluster:
         wait_for_replicas(cluster.start(), 5)
         node = cluster.nodes[5]
-        wait_for_line(cluster, node, "The cluster can lose 2 machines.\n")
+        wait_for_line(cluster, node, "The cluster can lose 2 hosts.\n")
         with Load(cluster) as load:
             cluster.nodes[1].kill()
-            wait_for_line(cluster, node, "The cluster can lose 1 machine.\n")
+            wait_for_line(cluster, node, "The cluster can lose 1 host.\n")
             cluster.nodes[2].kill()
-            wait_for_line(cluster, node, "The cluster cannot lose any machine now.\n")
+            wait_for_line(cluster, node, "The cluster cannot lose any host now.\n")
             load.wait_acknowledged(20)
             for number in 1, 2:
                 cluster.nodes[number].start()
@@ -51,8 +49,8 @@ def test_five_nodes_keep_three_replicas_if_five_would_put_a_majority_into_one_zo
         wait_for_line(
             cluster,
             cluster.start().nodes[1],
-            "can lose 1 machine. It keeps 3 replicas, "
-            "because 5 would put a majority into one zone or host.\n",
+            "can lose 1 host. It keeps 3 replicas, "
+            "because 5 would put a majority into one zone or\n  host.\n",
         )
         wait_for_status(
             cluster,
@@ -82,11 +80,11 @@ def test_a_cluster_that_has_grown_keeps_three_replicas_and_names_the_command(clu
     grow_to_five(cluster)
     wait_for_line(cluster, cluster.nodes[1], GROWN)
     ask(cluster, "POST", "/cluster/replication", {"replicas": 5})
-    wait_for_line(cluster, cluster.nodes[1], "The cluster can lose 2 machines.\n")
+    wait_for_line(cluster, cluster.nodes[1], "The cluster can lose 2 hosts.\n")
 
 
 def test_additional_processes_do_not_count_as_machines(directory):
     with Cluster(directory, settings={"processes": 2, "cluster.initial_size": 5}) as cluster:
         start_machines(cluster, 2)
-        wait_for_line(cluster, cluster.nodes[1], "The cluster can lose 1 machine.\n")
+        wait_for_line(cluster, cluster.nodes[1], "The cluster can lose 1 host.\n")
         assert cluster.nodes[1].status(30)["replication"] == 3

@@ -399,6 +399,7 @@ def test_cluster_status_names_all_nodes(shared):
     text = done.stdout.decode()
     assert done.returncode == 0
     assert "3 nodes" in text
+    assert text.startswith("The cluster can") and max(map(len, text.splitlines())) <= 100
     for node in shared.nodes.values():
         assert f"127.0.0.1:{node.http}" in text
 

@@ -41,7 +41,11 @@ CASES = {
     "NoMajority": nodes(0, (0, 1), 1),
     "AllNodesDown": nodes(0, 0, (0, 1)),
     "NodeNotReady": {"node_ready": (0, 1)},
-    "NoLeader": {"node_groups_leaderless": (1, 0)},
+    "NoLeader": {
+        'node_groups_leaderless{instance="cut off"}': 13,
+        'node_groups_leaderless{instance="db2"}': (1, 0),
+        'node_groups_leaderless{instance="db3"}': 0,
+    },
     "QuorumAtRisk": {'groups_at_risk{zone="a"}': (1, 0)},
     "LeaseTooShort": {"node_lease_too_short": (1, 0)},
     "NodeBusy": {"node_busy_seconds_total": ("+54", "+42")},

@@ -727,7 +727,7 @@ test('groups: a group shows its keyspaces with their sizes, and its pin', async 
 
 test('nodes: a node can be added and removed, and the groups can be balanced', async () => {
   await open('/ui/nodes')
-  await page.getByText('The cluster can lose 1 machine.').waitFor()
+  await page.getByText('The cluster can lose 1 host.').waitFor()
   await button('Add a node…').click()
   await page.getByRole('dialog').getByLabel('Address between nodes').fill('127.0.0.1:1')
   await confirm('quorate cluster add-node 127.0.0.1:1', 'Add the node', 'It is node 4.')

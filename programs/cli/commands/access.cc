@@ -274,7 +274,7 @@ std::span<const Command> user_commands() {
        "  quorate user add ada --password-stdin --grant writer:kv:app/ < password\n"
        "  quorate user add ops --grant admin --password-stdin < password",
        kFlags, 1, 1, put_user},
-      {"list", "", "List users and their rights.", "", {}, 0, 0, list_users},
+      {"list", "", "List users and their permissions.", "", {}, 0, 0, list_users},
       {"delete",
        "NAME",
        "Delete a user.",
@@ -306,7 +306,7 @@ std::span<const Command> token_commands() {
        "  quorate token create ci --grant writer:kv:ci/ --ttl 30d\n"
        "  QUORATE_TOKEN=qt_ci_... quorate kv put ci/build 7",
        kFlags, 1, 1, create_token},
-      {"list", "", "List tokens and their rights.", "", {}, 0, 0, list_tokens},
+      {"list", "", "List tokens and their permissions.", "", {}, 0, 0, list_tokens},
       {"delete",
        "NAME",
        "Revoke a token.",

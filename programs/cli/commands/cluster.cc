@@ -7,6 +7,7 @@
 #include <charconv>
 #include <map>
 #include <sstream>
+#include <utility>
 
 #include "base/format.h"
 #include "base/text.h"
@@ -20,6 +21,8 @@ namespace {
 
 namespace json = boost::json;
 using client::HttpResponse;
+
+constexpr size_t kStatusWidth = 100;
 
 // ---- reading the status -------------------------------------------------------------------------
 
@@ -99,19 +102,21 @@ std::string summary(const json::object& status) {
     }
   }
   const std::string ready = get_text(status, "ready");
-  std::string text =
-      str_format("cluster {}: {}, {} of {} groups have a leader", get_text(status, "cluster"),
-                 pluralize(members, "node"), groups_with_leader, groups.size());
+  std::string text;
+  if (const std::string redundancy = get_text(status, "redundancy"); redundancy != "-") {
+    text = redundancy + "\n";
+  }
+  text += str_format("cluster {}: {}, {} of {} groups have a leader", get_text(status, "cluster"),
+                     pluralize(members, "node"), groups_with_leader, groups.size());
   text +=
       str_format(", {}{} each\n",
                  voters_min < replication_factor ? str_format("{} of ", voters_min) : std::string(),
                  pluralize(replication_factor, "replica"));
   text += str_format(
-      "node {} ({}, up {}) is {}; replicas of the groups that it leads are at most {} entries "
-      "behind\n",
-      get_text(status, "node"), get_text(status, "version"),
+      "node {} ({}, up {}) is {}\n", get_text(status, "node"), get_text(status, "version"),
       format_duration(get_number(status, "uptime_seconds") * 1'000),
-      ready == "yes" ? "ready" : "NOT READY: " + get_text(status, "ready_why"), lag);
+      ready == "yes" ? str_format("ready; its followers are at most {} entries behind", lag)
+                     : "NOT READY: " + get_text(status, "ready_why"));
   // A halted group has no leader although its nodes are up. Its own message names the remedy.
   const auto reports_halt = [](const json::object& node) {
     return get_text(node, "ready_why").contains(" is halted ");
@@ -190,13 +195,37 @@ std::string layout_notes(const json::object& status) {
   for (const json::object& group : get_objects(status, "groups")) {
     text += pin_note(group);
   }
-  if (const std::string redundancy = get_text(status, "redundancy"); redundancy != "-") {
-    text += redundancy + "\n";
-  }
   for (const json::value& warning : get_list(status, "warnings")) {
     text += str_format("WARNING: {}\n", unquoted_text(warning));
   }
   return text;
+}
+
+// Wraps each line that is too wide, and indents its continuation.
+std::string wrap_status_lines(std::string_view text) {
+  std::string lines;
+  for (const std::string_view line : split(text, '\n')) {
+    lines += wrapped(line, 2, kStatusWidth);
+  }
+  return lines;
+}
+
+// Formats a table without those of the `optional` columns that are empty. If it is too wide, it
+// also omits the `droppable` columns, in their order. The JSON output has all of them.
+std::string status_table(std::vector<std::vector<std::string>> rows,
+                         std::initializer_list<std::string_view> optional,
+                         std::initializer_list<std::string_view> droppable) {
+  std::vector<std::string_view> empty_columns;
+  for (const std::string_view title : optional) {
+    const auto column = static_cast<size_t>(std::ranges::find(rows[0], title) - rows[0].begin());
+    if (std::all_of(rows.begin() + 1, rows.end(), [column](const auto& row) {
+          return row[column].empty() || row[column] == "-";
+        })) {
+      empty_columns.push_back(title);
+    }
+  }
+  rows = fit_to_width(std::move(rows), empty_columns, 0);
+  return table(fit_to_width(std::move(rows), droppable, kStatusWidth));
 }
 
 std::string nodes_table(const json::object& status) {
@@ -226,21 +255,23 @@ std::string nodes_table(const json::object& status) {
                     round_trip_of(node), get_text(node, "version"),
                     get_text(node, "format_level")});
   }
-  return str_format("{}(* leads the meta group, which manages the cluster)\n{}", table(rows),
-                    reasons);
+  return str_format("{}(* leads the meta group, which manages the cluster)\n{}",
+                    status_table(std::move(rows), {"ZONE", "HOST"},
+                                 {"RAFT", "LEVEL", "HOLDS", "ROUND TRIP", "LEADS", "HOST"}),
+                    wrap_status_lines(reasons));
 }
 
 // Returns the keyspaces of each group, with their sizes there. This node's copy of the catalogue is
 // enough, and an error is ignored, because the status is needed most during an outage.
-std::map<uint64_t, std::string> keyspaces_by_group(CommandContext& context) {
-  std::map<uint64_t, std::string> texts;
+std::map<uint64_t, std::vector<std::string>> keyspaces_by_group(CommandContext& context) {
+  std::map<uint64_t, std::vector<std::string>> texts;
   const auto add_keyspace = [&texts](const json::object& keyspace) {
     for (const json::object& partition : get_objects(keyspace, "placement")) {
       if (keyspace.contains("database")) {
         return;  // the default keyspace includes it
       }
-      std::string& text = texts[get_number(partition, "group")];
-      text += (text.empty() ? "" : ", ") + get_text(keyspace, "name");
+      std::string& text =
+          texts[get_number(partition, "group")].emplace_back(get_text(keyspace, "name"));
       if (partition.contains("bytes")) {
         text += str_format(" ({})", format_size(get_number(partition, "bytes")));
       }
@@ -252,7 +283,7 @@ std::map<uint64_t, std::string> keyspaces_by_group(CommandContext& context) {
 }
 
 std::string groups_table(CommandContext& context, const json::object& status) {
-  std::map<uint64_t, std::string> keyspaces;
+  std::map<uint64_t, std::vector<std::string>> keyspaces;
   if (get_number(status, "generation") != 0) {
     keyspaces = keyspaces_by_group(context);
   }
@@ -274,9 +305,16 @@ std::string groups_table(CommandContext& context, const json::object& status) {
                     group.contains("leader_uptime_seconds")
                         ? format_duration(get_number(group, "leader_uptime_seconds") * 1'000)
                         : "-",
-                    keyspaces.try_emplace(get_number(group, "id"), "-").first->second});
+                    "-"});
+    bool is_first = true;
+    for (std::string& keyspace : keyspaces[get_number(group, "id")]) {
+      if (!std::exchange(is_first, false)) {
+        rows.emplace_back(rows[0].size());
+      }
+      rows.back().back() = std::move(keyspace);
+    }
   }
-  return table(rows);
+  return status_table(std::move(rows), {"LEARNERS"}, {"APPLIED", "COMMIT", "TERM", "HERE"});
 }
 
 bool all_groups_have_leaders(const json::object& status) {
@@ -299,8 +337,8 @@ ExitCode show_cluster_status(CommandContext& context) {
   if (context.json()) {
     context.print(response->body);
   } else {
-    context.print(str_format("{}{}{}\n{}", summary(status), upgrade_note(status),
-                             layout_notes(status), nodes_table(status)));
+    context.print(wrap_status_lines(summary(status) + upgrade_note(status) + layout_notes(status)));
+    context.print("\n" + nodes_table(status));
     context.print(context.arguments().has("--groups") ? "\n" + groups_table(context, status) : "");
   }
   return all_groups_have_leaders(status) ? ExitCode::kDone : ExitCode::kUnavailable;

@@ -767,7 +767,8 @@ void Client::stop_scripts(ReplyTicket ticket) {
                                              UINT64_MAX};
   if (caller() != nullptr && !caller()->is_allowed(rights::kWrite, kAnyKeyspace, "")) {
     return connection_.finish(ticket, [](ReplyWriter& reply) {
-      reply.error("NOPERM stopping a script requires the right to write all keys of all keyspaces");
+      reply.error(
+          "NOPERM stopping a script requires permission to write all keys of all keyspaces");
     });
   }
   // Reply OK as soon as any group has stopped a script, and NOTBUSY only if all groups have said

@@ -230,7 +230,7 @@ bool Pipeline::confirm_rights() {
   }
   if (is_standalone_batch && revocations_at_start_ != login_.revocations()) {
     connection_.close();
-    on_failure(Status(Code::kPermissionDenied, "the user's rights have changed"));
+    on_failure(Status(Code::kPermissionDenied, "the user's permissions have changed"));
     return false;
   }
   if (is_standalone_batch ||

@@ -322,7 +322,7 @@ void start_config_get(Client& client, Arguments arguments, ReplyTicket ticket) {
   constexpr size_t kPatternsMax = 256;
   const ReplyTarget target = reply_target_of(client, ticket);
   if (!client.login().has_grant()) {
-    return target.fail("NOPERM this user has no rights in the keyspace");
+    return target.fail("NOPERM this user has no permissions in the keyspace");
   }
   std::vector<Glob> patterns;
   for (const std::string_view pattern : arguments.subspan(2)) {

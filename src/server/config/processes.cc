@@ -100,7 +100,7 @@ void record_removal(const Config& process_config, const Logger& log) {
               {{"node", process_config.node},
                {"data", process_config.data},
                {"message", is_first_process ? "the process exits. Keep its directory, which also "
-                                              "holds the data of the machine's other processes"
+                                              "holds the data of the host's other processes"
                                             : "the process exits, and its data may be deleted"}});
   if (has_siblings) {
     std::ofstream(removal_marker_path(process_config))

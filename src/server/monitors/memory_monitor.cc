@@ -136,7 +136,7 @@ void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const 
   if (bytes > limits_.upper_bound) {
     return done(
         Status(Code::kInvalidArgument,
-               str_format("the machine or control group of this node has room for at most {} bytes",
+               str_format("the host or control group of this node has room for at most {} bytes",
                           limits_.upper_bound)));
   }
   const ObjectLifetime::AliveToken alive = lifetime_.observe();
@@ -191,7 +191,7 @@ void MemoryMonitor::update_limit() {
                                  {"source", source},
                                  {"message",
                                   "the limit was lowered to three quarters of the memory of the "
-                                  "machine or control group"}});
+                                  "host or control group"}});
   }
 }
 

@@ -47,6 +47,19 @@ TEST(safe_to_stop, a_node_may_stop_if_a_majority_is_ready_without_it) {
   EXPECT_EQ(who_may_stop({true, false, false, true, true}), "23");
 }
 
+TEST(safe_to_stop, only_ready_nodes_with_working_links_count_as_spare_hosts) {
+  const auto describe = [](ClusterStatus status, const std::set<NodeId>& badly_connected = {}) {
+    mark_must_run_nodes(status, badly_connected);
+    return describe_redundancy(meta::ClusterMap(), status);
+  };
+  const std::string kNone = "The cluster cannot lose any host now.";
+  EXPECT_EQ(describe(status_with({true, true, true})), "The cluster can lose 1 host.");
+  EXPECT_EQ(describe(status_with({true, true, true, true, false})), "The cluster can lose 1 host.");
+  EXPECT_EQ(describe(status_with({true, false, true})), kNone);
+  EXPECT_EQ(describe(status_with({true, true, true}), {NodeId(2)}), kNone);
+  EXPECT_EQ(describe(status_with({false, false, false})), "");
+}
+
 TEST(operator_log, logs_each_change_once_and_repeated_failures_periodically) {
   const Stamp wall;
   const listener::FakeClock clock(wall);

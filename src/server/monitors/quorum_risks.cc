@@ -15,54 +15,57 @@ using meta::NodeLocation;
 
 namespace {
 
-// Returns how many machines may be lost, in the worst case, without any group losing its majority
-// of live voters. The result is negative if a group has no such majority now.
-int count_spare_machines(const http::ClusterStatus& status) {
-  std::map<NodeId, NodeId> machine_of;  // for live nodes; a machine is identified by its first node
+// Returns how many hosts may be lost, in the worst case, without any group losing its majority of
+// ready voters. The result is negative if a group has no such majority now.
+int count_spare_hosts(const http::ClusterStatus& status) {
+  std::map<NodeId, NodeId> host_of;  // for ready nodes; a host is identified by its first node
   std::map<NodeLocation, NodeId> hosts;
   for (const http::NodeStatus& node : status.nodes) {
-    if (node.alive) {
+    if (node.ready) {
       const NodeId first = hosts.try_emplace({node.zone, node.host}, node.id).first->second;
-      machine_of[node.id] = node.host.empty() ? node.id : first;
+      host_of[node.id] = node.host.empty() ? node.id : first;
     }
   }
-  int spare_min = INT_MAX;
+  // The rule for stopping a node also knows of broken links, and of groups that cannot elect.
+  const bool may_any_node_stop = std::ranges::all_of(
+      status.nodes, [](const http::NodeStatus& node) { return node.stop_blocked_reason.empty(); });
+  int spare_min = may_any_node_stop ? INT_MAX : 0;
   for (const http::GroupStatus& group : status.groups) {
-    std::map<NodeId, size_t> voters_by_machine;
-    size_t live_voters = 0;
+    std::map<NodeId, size_t> voters_by_host;
+    size_t ready_voters = 0;
     for (const NodeId voter : group.voters) {
-      if (machine_of.contains(voter)) {
-        ++voters_by_machine[machine_of[voter]];
-        ++live_voters;
+      if (host_of.contains(voter)) {
+        ++voters_by_host[host_of[voter]];
+        ++ready_voters;
       }
     }
     int spare = -1;
-    for (; 2 * live_voters > group.voters.size(); ++spare) {
+    for (; 2 * ready_voters > group.voters.size(); ++spare) {
       const auto fullest =
-          std::ranges::max_element(voters_by_machine, {}, [](auto& each) { return each.second; });
-      live_voters -= std::exchange(fullest->second, 0);
+          std::ranges::max_element(voters_by_host, {}, [](auto& each) { return each.second; });
+      ready_voters -= std::exchange(fullest->second, 0);
     }
     spare_min = std::min(spare_min, spare);
   }
   return spare_min;
 }
 
-std::string describe_better_replication(const meta::ClusterMap& map, size_t spare_machines) {
+std::string describe_better_replication(const meta::ClusterMap& map, size_t spare_hosts) {
   const std::vector<meta::CandidateNode> nodes = meta::primary_nodes(map);
   const size_t current = map.settings.replication;
   if (current >= nodes.size()) {
     return "";
   }
-  const auto spare_machines_with = [&nodes](size_t replicas) {
+  const auto spare_hosts_with = [&nodes](size_t replicas) {
     return (replicas - 1) / 2 / meta::FailureDomainLimits(nodes, replicas).per_host_max();
   };
-  if (spare_machines < spare_machines_with(current)) {
+  if (spare_hosts < spare_hosts_with(current)) {
     return "";  // a node is down, or replicas are still being created
   }
   const size_t best = meta::best_voter_count(nodes, meta::kLargeClusterReplicas);
-  if (spare_machines_with(best) > spare_machines) {
+  if (spare_hosts_with(best) > spare_hosts) {
     return str_format(" 'quorate cluster set-replication {}' would raise that to {}.", best,
-                      spare_machines_with(best));
+                      spare_hosts_with(best));
   }
   if (current == best && best < meta::kLargeClusterReplicas &&
       nodes.size() >= meta::kLargeClusterReplicas) {
@@ -74,13 +77,13 @@ std::string describe_better_replication(const meta::ClusterMap& map, size_t spar
 }  // namespace
 
 std::string describe_redundancy(const meta::ClusterMap& map, const http::ClusterStatus& status) {
-  const int spare = count_spare_machines(status);
+  const int spare = count_spare_hosts(status);
   if (spare < 0) {
     return "";
   }
-  std::string text = "The cluster cannot lose any machine now.";
+  std::string text = "The cluster cannot lose any host now.";
   if (spare > 0) {
-    text = str_format("The cluster can lose {}{}", spare, spare == 1 ? " machine." : " machines.");
+    text = str_format("The cluster can lose {}{}", spare, spare == 1 ? " host." : " hosts.");
   }
   return text + describe_better_replication(map, static_cast<size_t>(spare));
 }

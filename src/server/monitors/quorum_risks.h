@@ -27,8 +27,8 @@ struct QuorumRisk {
 };
 
 [[nodiscard]] std::vector<QuorumRisk> find_quorum_risks(const http::ClusterStatus& status);
-// Says how many machines may be lost now, and whether another replication factor would allow more.
-// The text is empty while a group has no majority.
+// Says how many hosts may be lost now, and whether another replication factor would allow more. The
+// text is empty while a group has no majority. REQUIRES: mark_must_run_nodes() has been called.
 [[nodiscard]] std::string describe_redundancy(const meta::ClusterMap& map,
                                               const http::ClusterStatus& status);
 // Formats group ids for a message, such as "1,4,7" or "1,2,3,4,5,6,7,8 and 90 more".

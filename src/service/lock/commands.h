@@ -404,7 +404,8 @@ struct Break {
       .cli_text = "taken from {count} holder(s)",
       .details =
           "Use this only if you know that the holders are gone. A holder that still runs may "
-          "continue to write: only fencing tokens prevent that. Requires the admin right for the "
+          "continue to write: only fencing tokens prevent that. Requires the admin permission for "
+          "the "
           "lock's name."};
   static constexpr Rule kHolderFilter = {.max = limits::kNameBytesMax,
                                          .text = "Revoke the lock only from this holder.",

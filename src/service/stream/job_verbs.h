@@ -41,7 +41,7 @@ inline constexpr uint8_t kEditLevel = 4;
 inline constexpr uint8_t kStoppingLevel = 5;
 
 // Submit has used up its versions, so the steps of `keep_state` travel in `drop_state`, each behind
-// this prefix. A worker of 0.3.0 ignores them.
+// this prefix.
 inline constexpr std::string_view kKeepStatePrefix = "keep:";
 [[nodiscard]] inline std::string with_kept_steps(std::string_view drop_state,
                                                  std::string_view keep_state) {

@@ -165,7 +165,7 @@ class State : public VerbMachineBase<Command, Query, Answer>, private Table::Res
   // (JobRecord::queue_position) and job name.
   using Queues = std::map<std::string, std::set<std::pair<uint64_t, std::string>>, std::less<>>;
   Queues waiting_by_pool_;
-  // The same for stopping jobs. They wake no worker, because one of 0.3.0 would ask in vain.
+  // The same for stopping jobs, which wake no worker.
   Queues stopping_by_pool_;
   // The names of the running jobs, by the table key of their worker.
   std::map<std::string, std::set<std::string>, std::less<>> jobs_by_worker_;

@@ -139,7 +139,7 @@ struct Submit {
             "reserves the resources of a single task.",
         .example = R"("")"};
     static constexpr Rule kCpu = {
-        .max = 100'000, .text = "Processors that the task needs (default: 1).", .example = "1"};
+        .max = 100'000, .text = "CPUs that the task needs (default: 1).", .example = "1"};
     static constexpr Rule kMemory = {.text = "Bytes of memory that the task needs (default: 0).",
                                      .example = "0"};
     static constexpr Rule kSlots = {.max = limits::kTaskRequirementsMax,

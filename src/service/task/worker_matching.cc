@@ -92,11 +92,10 @@ MismatchReason mismatch_reason(const Run& run, const Worker& worker,
   return MismatchReason::kNone;
 }
 
-// Formats the resources that a task needs, such as "2 processors, 512 MiB, 1 gpu".
+// Formats the resources that a task needs, such as "2 CPUs, 512 MiB, 1 gpu".
 std::string resources_text(const Requirements& requirements) {
   constexpr uint64_t kMebibyte = uint64_t{1} << 20;
-  std::string text =
-      std::to_string(requirements.cpu) + (requirements.cpu == 1 ? " processor" : " processors");
+  std::string text = std::to_string(requirements.cpu) + (requirements.cpu == 1 ? " CPU" : " CPUs");
   if (requirements.memory != 0) {
     text += str_format(", {} MiB", (requirements.memory - 1) / kMebibyte + 1);
   }

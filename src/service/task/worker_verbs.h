@@ -88,7 +88,7 @@ struct Register {
                                  .hooks = {.error = true}};
   static constexpr Rule kCpu = {.min = 1,
                                 .max = 100'000,
-                                .text = "Number of processors available for tasks (default: 1).",
+                                .text = "Number of CPUs available for tasks (default: 1).",
                                 .example = "8"};
   static constexpr Rule kMemory = {.text = "Bytes of memory for tasks (default: 0, no limit).",
                                    .example = "17179869184"};
