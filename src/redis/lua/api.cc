@@ -10,6 +10,7 @@
 #include "base/limits.h"
 #include "base/text.h"
 #include "redis/lua/job.h"
+#include "redis/number/score.h"
 #include "redis/wire/reply_element.h"
 
 namespace quorate::redis::lua {
@@ -163,7 +164,7 @@ class LuaReplyWriter {
     } else if (push_field(lua_, table, "ok") == LUA_TSTRING) {
       reply_.simple(single_line_text().data());
     } else if (push_field(lua_, table, "double") == LUA_TNUMBER) {
-      reply_.number(FormattedNumber(lua_tonumber(lua_, -1), 17).view());
+      reply_.number(Score(lua_tonumber(lua_, -1)).text(script_.call.context.level));
     } else if (push_field(lua_, table, "big_number") == LUA_TSTRING) {
       if (is_resp3) {
         reply_.simple(single_line_text());
@@ -235,6 +236,13 @@ class LuaReplyWriter {
 
 // ---- commands -----------------------------------------------------------------------------------
 
+std::string argument_text(double number, uint8_t level) {
+  if (number == 0 && level >= Score::kShortestDigitsLevel) {
+    return "0";  // also for -0, which no command accepts as an integer
+  }
+  return Score(number).text(level);
+}
+
 // Copies the Lua arguments into job.words. Returns an error text, or an empty string.
 std::string_view copy_arguments(lua_State* lua, RunningScript& script) {
   require_or_raise(lua, !script.is_loading,
@@ -244,7 +252,8 @@ std::string_view copy_arguments(lua_State* lua, RunningScript& script) {
   size_t bytes = 0;
   for (int at = 1, count = lua_gettop(lua); at <= count; ++at) {
     if (lua_type(lua, at) == LUA_TNUMBER) {
-      push_text(lua, FormattedNumber(lua_tonumber(lua, at), 17).view());
+      script.scratch_buffer = argument_text(lua_tonumber(lua, at), script.call.context.level);
+      push_text(lua, script.scratch_buffer);
       lua_replace(lua, at);
     } else if (lua_type(lua, at) != LUA_TSTRING) {
       return "ERR Lua redis lib command arguments must be strings or integers";

@@ -21,6 +21,33 @@ bool may_be_misrounded(std::string_view number) {
   return number.size() > kSafeDigitsMax || number.find_first_of("xX") != std::string_view::npos;
 }
 
+// Formats a positive, finite number with the fewest digits that identify it. The C++ standard
+// defines these digits exactly. An exponent is used in the same cases as in Redis.
+std::string shortest_text(double number) {
+  char buffer[32];
+  const std::string_view scientific(
+      buffer, std::to_chars(buffer, std::end(buffer), number, std::chars_format::scientific).ptr);
+  const std::string_view mantissa = scientific.substr(0, scientific.find('e'));
+  const char sign = scientific[mantissa.size() + 1];
+  int magnitude = 0;
+  std::from_chars(scientific.data() + mantissa.size() + 2, scientific.data() + scientific.size(),
+                  magnitude);
+  std::string digits(mantissa);
+  std::erase(digits, '.');
+  const int integer_digits = 1 + (sign == '-' ? -magnitude : magnitude);
+  const int decimals = static_cast<int>(digits.size()) - integer_digits;
+  if (decimals < -7 || (decimals > 6 && magnitude > 3)) {
+    return std::string(mantissa) + 'e' + sign + std::to_string(magnitude);
+  }
+  if (decimals <= 0) {
+    return digits.append(static_cast<size_t>(-decimals), '0');
+  }
+  if (integer_digits <= 0) {
+    return "0." + std::string(static_cast<size_t>(-integer_digits), '0') + digits;
+  }
+  return digits.insert(static_cast<size_t>(integer_digits), 1, '.');
+}
+
 }  // namespace
 
 std::optional<Score> Score::parse(std::string_view text, Syntax syntax) {
@@ -59,12 +86,17 @@ Score Score::from_bytes(std::string_view bytes) {
   return Score(std::bit_cast<double>((bits & kSignBit) != 0 ? bits ^ kSignBit : ~bits));
 }
 
-std::string Score::text() const {
+std::string Score::text(uint8_t level) const {
+  const bool is_shortest = level >= kShortestDigitsLevel;
   char text[32];
   // Most scores are integers, which format five times as fast. Zero takes the slow path, because
   // converting -0 to an integer would lose its sign.
-  if (value_ != 0 && std::abs(value_) < 1e17 && value_ == std::trunc(value_)) {
+  const bool is_small = is_shortest ? std::abs(value_) <= 0x1p62 : std::abs(value_) < 1e17;
+  if (value_ != 0 && is_small && value_ == std::trunc(value_)) {
     return {text, std::to_chars(text, std::end(text), static_cast<int64_t>(value_)).ptr};
+  }
+  if (is_shortest && value_ != 0 && std::isfinite(value_)) {
+    return (value_ < 0 ? "-" : "") + shortest_text(std::abs(value_));
   }
   return {text, std::to_chars(text, std::end(text), value_, std::chars_format::general, 17).ptr};
 }

@@ -16,6 +16,7 @@ namespace quorate::redis {
 class Score {
  public:
   static constexpr size_t kBytes = 8;
+  static constexpr uint8_t kShortestDigitsLevel = 6;
 
   // Redis parses numbers with strtod(), but validates them differently depending on the command.
   // NaN is always rejected.
@@ -40,8 +41,10 @@ class Score {
   explicit Score(double value) : value_(value) {}
   [[nodiscard]] double value() const { return value_; }
 
-  // Formats the score with up to 17 significant digits, or as "inf" or "-inf".
-  [[nodiscard]] std::string text() const;
+  // Formats the score for a command that runs at this format level. From kShortestDigitsLevel on,
+  // the text has the fewest digits that parse to the same score, as in Redis 7.2 and later. Lower
+  // levels print 17 significant digits. The infinities are "inf" and "-inf".
+  [[nodiscard]] std::string text(uint8_t level) const;
   // Returns bytes that sort in numeric order; -0 becomes 0. REQUIRES: is_number().
   [[nodiscard]] std::string bytes() const;
   // Truncates towards zero. Returns nullopt if the magnitude exceeds 2^62.

@@ -234,7 +234,7 @@ void SetOperation::write_sorted() {
   size_t bytes = 0;
   combine([&](ScoredMember scored) {
     sorted.add({}, {scored.score.bytes(), scored.member},
-               with_scores_ ? scored.score.text() : std::string());
+               with_scores_ ? scored.score.text(call_.context.level) : std::string());
     bytes += Score::kBytes + scored.member.size();
     call_.require_reply_within_limit(bytes);
     call_.charge_memory(kBytesPerRow + scored.member.size());
@@ -242,7 +242,7 @@ void SetOperation::write_sorted() {
     return true;
   });
   sorted.sort(call_);
-  const MemberReplyWriter writer(call_.reply, sorted.size(), with_scores_);
+  const MemberReplyWriter writer(call_, sorted.size(), with_scores_);
   for (size_t at = 0; at < sorted.size(); ++at) {
     const auto [row, score] = sorted[at];
     writer.write(row.substr(Score::kBytes), score);

@@ -303,7 +303,8 @@ void GeoSearch::store(const Hits& hits) const {
       "_geostore", *target_, syntax_ == kGeosearchOptions ? "geosearchstore" : "georadiusstore"};
   for (const auto& [order, hit] : hits) {
     const auto [member, score] = ScoredMember::from_row_name(hit.row);
-    words.push_back(scores.emplace_back((stores_distance_ ? hit.distance : score).text()));
+    words.push_back(
+        scores.emplace_back((stores_distance_ ? hit.distance : score).text(call_.context.level)));
     words.push_back(member);
     call_.maybe_yield();
   }

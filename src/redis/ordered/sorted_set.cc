@@ -100,7 +100,7 @@ void ZaddOptions::run(Call& call, std::span<const ScoredMember> members) const {
     return write_count(call, counts_changes ? changes : set.count - count_before);
   }
   if (result.has_value()) {
-    call.reply.number(result->text());
+    call.reply.number(result->text(call.context.level));
   } else {
     call.reply.null();
   }

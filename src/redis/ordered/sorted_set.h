@@ -63,17 +63,18 @@ struct ZaddOptions {
 // score form a nested pair.
 class MemberReplyWriter {
  public:
-  MemberReplyWriter(ReplyWriter& reply, uint64_t count, bool with_scores)
-      : reply_(reply), with_scores_(with_scores) {
-    reply.array(with_scores && reply.protocol() == 2 ? 2 * count : count);
+  MemberReplyWriter(const Call& call, uint64_t count, bool with_scores)
+      : reply_(call.reply), level_(call.context.level), with_scores_(with_scores) {
+    reply_.array(with_scores && reply_.protocol() == 2 ? 2 * count : count);
   }
   void write(ScoredMember scored) const {
-    write(scored.member, with_scores_ ? scored.score.text() : std::string());
+    write(scored.member, with_scores_ ? scored.score.text(level_) : std::string());
   }
   void write(std::string_view member, std::string_view score_text) const;
 
  private:
   ReplyWriter& reply_;
+  const uint8_t level_;
   const bool with_scores_;
 };
 

@@ -74,7 +74,7 @@ void zscore(Call& call) {
   for (const std::string_view member : call.arguments.subspan(2)) {
     const std::optional<Score> score = set.score_of(member);
     if (score.has_value()) {
-      call.reply.number(score->text());
+      call.reply.number(score->text(call.context.level));
     } else {
       call.reply.null();
     }
@@ -107,7 +107,7 @@ void zrank(Call& call) {
   }
   write_count(call, kFrom == SequenceSide::kFirst ? rank : set.count - 1 - rank);
   if (with_score) {
-    call.reply.number(score->text());
+    call.reply.number(score->text(call.context.level));
   }
 }
 
@@ -270,7 +270,7 @@ void select_range(Call& call, RangeOptions options) {
     loader.flush();
     return store_result(call, result, call.command.name);
   }
-  const MemberReplyWriter writer(call.reply, span.count, options.with_scores);
+  const MemberReplyWriter writer(call, span.count, options.with_scores);
   walk_members(set, *options.from, span, [&](ScoredMember scored) { writer.write(scored); });
 }
 
@@ -306,7 +306,7 @@ void zremrange(Call& call) {
 // ---- pops ---------------------------------------------------------------------------------------
 
 // Returns how many of the requested members fit into the reply.
-uint64_t member_count_to_pop(const SortedSet& set, const PopArguments& pop) {
+uint64_t member_count_to_pop(const SortedSet& set, const PopArguments& pop, uint8_t level) {
   constexpr uint64_t kReplyOverheadBytesMax = 80;  // the framing, and the digits of packed numbers
   constexpr size_t kPairHeaderBytes = 4;
   const uint64_t requested_count = std::min(pop.count.value_or(1), set.count);
@@ -320,7 +320,7 @@ uint64_t member_count_to_pop(const SortedSet& set, const PopArguments& pop) {
        count < requested_count; advance_cursor(at, pop.end)) {
     const ScoredMember scored = ScoredMember::from_row_name(at.name());
     if (!reply_budget.try_add(kPairHeaderBytes + bulk_bytes(scored.member) +
-                              bulk_bytes(scored.score.text()))) {
+                              bulk_bytes(scored.score.text(level)))) {
       break;
     }
     ++count;
@@ -337,9 +337,9 @@ void pop_members(Call& call, SortedSet& set, const PopArguments& pop, bool as_pa
       call.reply.array(2);
     }
     call.reply.bulk(scored.member);
-    call.reply.number(scored.score.text());
+    call.reply.number(scored.score.text(call.context.level));
     if (pop.timeout_millis.has_value()) {
-      unacked.push_back(scored.score.text());
+      unacked.push_back(scored.score.text(call.context.level));
       unacked.emplace_back(scored.member);
     }
     set.erase(scored);
@@ -358,7 +358,8 @@ void zpop(Call& call) {
   Call::require(call.size() <= 3, kSyntaxError);
   const uint64_t max = call.size() == 3 ? parse_at_least(call, 2, 0, kNotPositive) : 1;
   SortedSet set(call, call[1]);
-  const uint64_t count = member_count_to_pop(set, {.keys = {}, .end = kEnd, .count = max});
+  const uint64_t count =
+      member_count_to_pop(set, {.keys = {}, .end = kEnd, .count = max}, call.context.level);
   const bool as_pairs = call.size() == 3 && call.reply.protocol() != 2;
   call.reply.array(as_pairs ? count : 2 * count);
   if (count > 0) {
@@ -372,7 +373,7 @@ void pop_first_nonempty_set(Call& call, PopArguments pop) {
     call.reply.array(pop.count.has_value() ? 2 : 3);
     call.reply.bulk(*key);
     if (pop.count.has_value()) {
-      pop.count = member_count_to_pop(set, pop);
+      pop.count = member_count_to_pop(set, pop, call.context.level);
       call.reply.array(*pop.count);
     }
     pop_members(call, set, pop, pop.count.has_value());
@@ -407,7 +408,7 @@ void zrandmember(Call& call) {
     return call.reply.bulk(
         ScoredMember::from_row_name(set.score_index.at_rank(ranks[0]).name()).member);
   }
-  const MemberReplyWriter writer(call.reply, ranks.size(), with_scores);
+  const MemberReplyWriter writer(call, ranks.size(), with_scores);
   for (const uint64_t rank : ranks) {
     writer.write(ScoredMember::from_row_name(set.score_index.at_rank(rank).name()));
   }
@@ -418,7 +419,7 @@ void zscan(Call& call) {
   SortedSet set(call, call[1]);
   if (set.count == 0 || !fits_in_listpack(set)) {
     return scan_members(call, set, [&](std::string_view member, std::string_view score) -> size_t {
-      call.reply.field(member, Score::from_bytes(score).text());
+      call.reply.field(member, Score::from_bytes(score).text(call.context.level));
       return 2;
     });
   }
@@ -430,7 +431,7 @@ void zscan(Call& call) {
   size_t count = 0;
   walk_members(set, SequenceSide::kFirst, {0, set.count}, [&](ScoredMember scored) {
     if (options.pattern.matches(scored.member)) {
-      call.reply.field(scored.member, scored.score.text());
+      call.reply.field(scored.member, scored.score.text(call.context.level));
       count += 2;
     }
   });

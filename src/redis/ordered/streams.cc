@@ -501,6 +501,9 @@ struct ConsumerGroupLookup {
   ConsumerGroup group;
 };
 
+// From this level on, ENTRIESREAD is at most the number of added entries, and no lag is negative.
+constexpr FormatLevel kCappedLagLevel{6};
+
 // XGROUP CREATE and XGROUP SETID.
 template <bool kCreates>
 void xgroup_create_or_setid(Call& call) {
@@ -526,6 +529,9 @@ void xgroup_create_or_setid(Call& call) {
     group.last_id = parse_id_or_min_max(call[4]);
   }
   group.entries_read = entries_read < 0 ? Stream::kUnknown : static_cast<uint64_t>(entries_read);
+  if (entries_read >= 0 && call.context.level >= kCappedLagLevel.number()) {
+    group.entries_read = std::min(group.entries_read, stream.entries_added);
+  }
   Call::require(!kCreates || !group.found(), "BUSYGROUP Consumer Group name already exists");
   group.save();
   save_stream_and_notify(call, stream, kCreates ? "xgroup-create" : "xgroup-setid");
@@ -578,7 +584,12 @@ void write_group_offsets_and_lag(Call& call, const ConsumerGroup& group) {
     write_count(call, group.entries_read);
   }
   call.reply.bulk("lag");
-  const std::optional<uint64_t> lag = group.lag();
+  std::optional<uint64_t> lag = group.lag();
+  // A group can still count more entries than were added: after XSETID, or if ENTRIESREAD was too
+  // large for its last ID.
+  if (lag > uint64_t{INT64_MAX} && call.context.level >= kCappedLagLevel.number()) {
+    lag = 0;
+  }
   if (lag.has_value()) {
     write_count(call, *lag);
   } else {

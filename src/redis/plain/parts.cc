@@ -12,9 +12,6 @@
 namespace quorate::redis::plain {
 namespace {
 
-constexpr char kFloatTooLarge[] =
-    "TOOLARGE a float has at most 64 characters, 21 digits before the point and an exponent of 100";
-
 bool is_infinite(std::string_view text) {
   text.remove_prefix(text.starts_with('+') || text.starts_with('-') ? 1 : 0);
   return equals_ignore_case(text, "inf") || equals_ignore_case(text, "infinity");

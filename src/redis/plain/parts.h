@@ -53,6 +53,9 @@ struct IndexRange {
 [[nodiscard]] IndexRange normalize_range(int64_t first, int64_t last, uint64_t size);
 
 // ---- sums ---------------------------------------------------------------------------------------
+inline constexpr char kFloatTooLarge[] =
+    "TOOLARGE a float has at most 64 characters, 21 digits before the point and an exponent of 100";
+
 // add_integer() and add_decimal() return `value` plus `delta`. A missing value counts as 0. If the
 // value is not a number, the command fails with `error`.
 using OptionalValue = std::optional<std::string_view>;

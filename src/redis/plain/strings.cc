@@ -9,12 +9,16 @@
 #include <utility>
 #include <vector>
 
+#include "base/format.h"
 #include "base/text.h"
 #include "redis/families.h"
+#include "redis/number/score.h"
 #include "redis/plain/parts.h"
 
 namespace quorate::redis::plain {
 namespace {
+
+constexpr FormatLevel kLevel6{6};
 
 // ---- comparing values ---------------------------------------------------------------------------
 
@@ -110,8 +114,15 @@ struct SetOptions {
   }
 };
 
+ExpiryFormat parse_expiry_format(const Call& call, size_t at) {
+  constexpr std::array<std::string_view, 4> kNames = {"ex", "px", "exat", "pxat"};
+  const auto name =
+      std::ranges::find_if(kNames, [&](auto word) { return call.is_keyword(at, word); });
+  Call::require(name != kNames.end(), kSyntaxError);
+  return static_cast<ExpiryFormat>(name - kNames.begin());
+}
+
 SetOptions parse_set_options(const Call& call, SetSyntax syntax, size_t first) {
-  constexpr std::array<std::string_view, 4> kExpiryOptionNames = {"ex", "px", "exat", "pxat"};
   const bool is_set = syntax == SetSyntax::kSet;
   const bool stores_value = syntax != SetSyntax::kGetex;
   SetOptions options;
@@ -132,20 +143,18 @@ SetOptions parse_set_options(const Call& call, SetSyntax syntax, size_t first) {
     } else if (call.is_keyword(at, stores_value ? "keepttl" : "persist")) {
       options.is_keep_or_persist = true;
     } else {
-      const auto word = std::ranges::find_if(
-          kExpiryOptionNames, [&](auto option_name) { return call.is_keyword(at, option_name); });
-      const auto format = static_cast<ExpiryFormat>(word - kExpiryOptionNames.begin());
+      const ExpiryFormat format = parse_expiry_format(call, at);
       options.expiry_arg_index = ++at;
-      Call::require(word != kExpiryOptionNames.end() &&
-                        options.expiry_format.value_or(format) == format && at < call.size(),
+      Call::require(options.expiry_format.value_or(format) == format && at < call.size(),
                     kSyntaxError);
       options.expiry_format = format;
     }
   }
-  // Redis lets a condition be repeated, or followed by NX or XX. Level 1 does not.
-  if (call.context.level < kLevel2.number()) {
-    Call::require(conditions + options.checks_existence() <= 1, kSyntaxError);
+  // Levels 2 to 5 let NX or XX follow a condition, as Redis 8.8 does. Later versions refuse that.
+  if (call.context.level < kLevel2.number() || call.context.level >= kLevel6.number()) {
+    Call::require(conditions == 0 || !options.checks_existence(), kSyntaxError);
   }
+  Call::require(conditions <= 1 || call.context.level >= kLevel2.number(), kSyntaxError);
   Call::require(!(options.if_absent && options.if_present), kSyntaxError);
   Call::require(!(options.is_keep_or_persist && options.expiry_format.has_value()), kSyntaxError);
   return options;
@@ -357,6 +366,188 @@ void incrbyfloat(Call& call) {
   call.reply.bulk(sum);
 }
 
+// ---- INCREX -------------------------------------------------------------------------------------
+
+constexpr char kBoundsCrossed[] = "ERR LBOUND can't be greater than UBOUND";
+
+// The options of INCREX. A number is given by its position, which is 0 if the option is absent.
+struct IncrexOptions {
+  bool is_decimal = false;
+  size_t increment_at = 0;
+  size_t lower_bound_at = 0;
+  size_t upper_bound_at = 0;
+  size_t expiry_at = 0;
+  ExpiryFormat expiry_format = {};
+  bool saturates = false;
+  bool keeps_existing_ttl = false;  // ENX
+  bool persists = false;
+};
+
+// The arithmetic of BYINT. Its numbers are wider than the values, so that no sum overflows.
+struct IntegerArithmetic {
+  using Number = __int128;
+  static constexpr std::string_view kEvent = "incrby";
+
+  static Number parse_value(Call&, std::string_view text) { return add_integer(text, 0); }
+  static Number parse_argument(const Call& call, size_t at, std::string_view name) {
+    int64_t number = 0;
+    if (!state::parse_int64(call[at], number)) {
+      Call::fail(str_format("ERR {} is not an integer or out of range", name));
+    }
+    return number;
+  }
+  static std::optional<Number> parse_bound(const Call& call, size_t at, bool is_upper) {
+    if (at == 0) {
+      return is_upper ? INT64_MAX : INT64_MIN;
+    }
+    return parse_argument(call, at, is_upper ? "UBOUND" : "LBOUND");
+  }
+  static Number add(Number left, Number right) { return left + right; }
+  static Number subtract(Number left, Number right) { return left - right; }
+  static bool is_less(Number left, Number right) { return left < right; }
+  static std::string text(Number number) { return std::to_string(static_cast<int64_t>(number)); }
+  static void write(ReplyWriter& reply, Number number) {
+    Call::require(number >= INT64_MIN && number <= INT64_MAX,
+                  "ERR applied increment would overflow");
+    reply.integer(static_cast<int64_t>(number));
+  }
+};
+
+// The arithmetic of BYFLOAT, which has the digits and limits of INCRBYFLOAT.
+struct DecimalArithmetic {
+  using Number = state::Decimal;
+  static constexpr std::string_view kEvent = "incrbyfloat";
+
+  static Number parse_value(Call& call, std::string_view text) {
+    call.maybe_yield(Score::steps_to_parse(text));
+    const std::optional<Number> number = parse_decimal(text, kNotAFloat);
+    Call::require(number.has_value(), "ERR value cannot be Infinity");
+    return *number;
+  }
+  static Number parse_argument(const Call& call, size_t at, std::string_view name) {
+    const auto number = parse_decimal(call[at], str_format("ERR {} is not a valid float", name));
+    Call::require(number.has_value(), "ERR BYFLOAT increment cannot be Infinity");
+    return *number;
+  }
+  // Returns nullopt if there is no bound.
+  static std::optional<Number> parse_bound(const Call& call, size_t at, bool is_upper) {
+    if (at == 0) {
+      return std::nullopt;
+    }
+    const std::optional<Number> bound = parse_decimal(
+        call[at], is_upper ? "ERR UBOUND is not a valid float" : "ERR LBOUND is not a valid float");
+    Call::require(bound.has_value() || call[at].starts_with('-') != is_upper, kBoundsCrossed);
+    return bound;
+  }
+  static Number add(Number left, Number right) {
+    Call::require(left.add(right), kFloatTooLarge);
+    return left;
+  }
+  static Number subtract(Number left, Number right) {
+    const std::string digits = right.text();
+    return add(left, *parse_decimal(is_negative(right) ? digits.substr(1) : "-" + digits, {}));
+  }
+  static bool is_less(Number left, Number right) {
+    // The difference of two numbers with the same sign is always in range.
+    return is_negative(is_negative(left) == is_negative(right) ? subtract(left, right) : left);
+  }
+  static bool is_negative(Number number) { return number.text().starts_with('-'); }
+  static std::string text(Number number) { return number.text(); }
+  static void write(ReplyWriter& reply, Number number) { reply.number(number.text()); }
+};
+
+IncrexOptions parse_increx_options(const Call& call) {
+  IncrexOptions options;
+  for (size_t at = 2; at < call.size(); ++at) {
+    const auto read_flag = [](bool& flag) {
+      Call::require(!std::exchange(flag, true), kSyntaxError);
+    };
+    const auto read_number = [&](size_t& position) {
+      Call::require(position == 0 && ++at < call.size(), kSyntaxError);
+      position = at;
+    };
+    if (call.is_keyword(at, "byint") || call.is_keyword(at, "byfloat")) {
+      options.is_decimal = call.is_keyword(at, "byfloat");
+      read_number(options.increment_at);
+    } else if (call.is_keyword(at, "lbound")) {
+      read_number(options.lower_bound_at);
+    } else if (call.is_keyword(at, "ubound")) {
+      read_number(options.upper_bound_at);
+    } else if (call.is_keyword(at, "saturate")) {
+      read_flag(options.saturates);
+    } else if (call.is_keyword(at, "enx")) {
+      read_flag(options.keeps_existing_ttl);
+    } else if (call.is_keyword(at, "persist")) {
+      read_flag(options.persists);
+    } else {
+      options.expiry_format = parse_expiry_format(call, at);
+      read_number(options.expiry_at);
+    }
+  }
+  Call::require(!options.persists || (options.expiry_at == 0 && !options.keeps_existing_ttl),
+                kSyntaxError);
+  return options;
+}
+
+// Returns the expiry time that the options ask for, if any.
+std::optional<Stamp> parse_increx_expiry(const Call& call, const IncrexOptions& options) {
+  if (options.expiry_at == 0) {
+    Call::require(!options.keeps_existing_ttl, "ERR ENX flag requires an expiration");
+    return std::nullopt;
+  }
+  return parse_expiry(call, options.expiry_at, options.expiry_format, true);
+}
+
+template <class Arithmetic>
+void increment_within_bounds(Call& call, const IncrexOptions& options) {
+  using Number = Arithmetic::Number;
+  const Number increment = options.increment_at == 0 ? Arithmetic::parse_value(call, "1")
+                                                     : Arithmetic::parse_argument(
+                                                           call, options.increment_at, "Increment");
+  const std::optional<Number> lower = Arithmetic::parse_bound(call, options.lower_bound_at, false);
+  const std::optional<Number> upper = Arithmetic::parse_bound(call, options.upper_bound_at, true);
+  Call::require(!lower || !upper || !Arithmetic::is_less(*upper, *lower), kBoundsCrossed);
+  std::optional<Stamp> expires = parse_increx_expiry(call, options);
+  const KeyEntry key = call.find_string(call[1]);
+  const Number old_value = Arithmetic::parse_value(call, value_of(key).value_or("0"));
+  const Number sum = Arithmetic::add(old_value, increment);
+  Number value = sum;
+  if (upper && Arithmetic::is_less(*upper, sum)) {
+    value = *upper;
+  } else if (lower && Arithmetic::is_less(sum, *lower)) {
+    value = *lower;
+  }
+  call.reply.array(2);
+  if (value != sum && !options.saturates) {
+    Arithmetic::write(call.reply, old_value);
+    return Arithmetic::write(call.reply, Number());
+  }
+  Arithmetic::write(call.reply, value);
+  Arithmetic::write(call.reply, Arithmetic::subtract(value, old_value));
+  if (options.keeps_existing_ttl && key.expires != Stamp::never()) {
+    expires.reset();
+  }
+  if (expires.has_value() && *expires <= call.now()) {
+    delete_key(call, call[1]);
+    return;
+  }
+  call.put_string(call[1], Arithmetic::text(value), expires.value_or(key.expires));
+  call.notify(KeyspaceEventClass::kString, Arithmetic::kEvent, call[1]);
+  if (options.persists) {
+    persist_key(call, call[1]);
+  } else if (expires.has_value()) {
+    call.notify(KeyspaceEventClass::kGeneric, "expire", call[1]);
+  }
+}
+
+void increx(Call& call) {
+  const IncrexOptions options = parse_increx_options(call);
+  if (options.is_decimal) {
+    return increment_within_bounds<DecimalArithmetic>(call, options);
+  }
+  increment_within_bounds<IntegerArithmetic>(call, options);
+}
+
 // ---- parts of a value ---------------------------------------------------------------------------
 
 void overwrite_and_reply(Call& call, const KeyEntry& key, uint64_t offset, std::string_view part) {
@@ -557,6 +748,8 @@ constexpr Command kStringCommands[] = {
      kLevel1, "Decrements the integer value of a key by a given amount.", incrby<-1>},
     {"incrbyfloat", 3, kWriteDenyOomFast, kOneKey, "string", "2.6.0", kLevel1,
      "Increments the value of a key by a decimal number.", incrbyfloat},
+    {"increx", -2, kWriteDenyOomFast, kOneKey, "string", "8.8.0", kLevel6,
+     "Increments the value of a key within optional bounds, and sets its expiry.", increx},
     {"append", 3, kWriteDenyOomFast | kBlindWrite, kOneKey.with_copy_estimator(nothing_copied),
      "string", "2.0.0", kLevel1, "Adds bytes at the end of a string value.", append},
     {"strlen", 2, kReadFast, kOneKey, "string", "2.2.0", kLevel1, "Returns the length of a value.",
