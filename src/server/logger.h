@@ -63,7 +63,11 @@ class Logger {
 // Returns a time such as "2026-01-31T10:00:00.250000Z".
 [[nodiscard]] std::string format_timestamp(Stamp wall);
 
-// Writes to standard error, with one write per line.
+// True if this standard stream leads to the journal of systemd.
+[[nodiscard]] bool is_journal(int descriptor);
+
+// Writes to standard error, with one write per line. In the journal, each line begins with
+// its syslog priority, such as "<4>" for a warning.
 [[nodiscard]] Logger::Sink standard_error_sink();
 
 }  // namespace quorate::server
