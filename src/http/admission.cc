@@ -5,9 +5,11 @@
 
 #include "base/format.h"
 #include "base/limits.h"
+#include "base/text.h"
 #include "http/arguments.h"
 #include "http/connection.h"
 #include "http/credentials.h"
+#include "http/json_fields.h"
 #include "http/shared.h"
 #include "http/socket_exchange.h"
 
@@ -108,6 +110,24 @@ bool deletes_data(const SocketExchange& exchange) {
           changes_cluster(exchange));
 }
 
+// Adds the range of a request for /v1/kv:delete_range.
+void describe_range(const Request& request, listener::Deletion& deletion) {
+  JsonFieldSource source(request, JsonFieldSource::FieldLocation::kBody);
+  for (const std::string_view name : {"prefix", "start", "end"}) {
+    if (const std::optional<std::string_view> key = source.text({name})) {
+      deletion.action +=
+          str_format(" {}={}", name, percent_encode(key->substr(0, limits::kNameBytesMax)));
+    }
+  }
+  const std::optional<std::string_view> prefix = source.text({"prefix"});
+  if (prefix.has_value() || source.flag({"all"}).value_or(false)) {
+    deletion.kind = listener::Deletion::Kind::kPrefix;
+    deletion.prefix = prefix.value_or("");
+    deletion.keyspace =
+        query_or_header(request, "keyspace", "Quorate-Keyspace").value_or("default");
+  }
+}
+
 // REQUIRES: deletes_data(exchange).
 listener::Deletion deletion_of(const SocketExchange& exchange) {
   const Request& request = exchange.request();
@@ -118,9 +138,7 @@ listener::Deletion deletion_of(const SocketExchange& exchange) {
     deletion.kind = listener::Deletion::Kind::kDropKeyspace;
     deletion.keyspace = request.path_parameter("name");
   } else if (pattern == "/v1/kv:delete_range") {
-    deletion.kind = listener::Deletion::Kind::kKeys;
-    deletion.keyspace =
-        query_or_header(request, "keyspace", "Quorate-Keyspace").value_or("default");
+    describe_range(request, deletion);
   }
   return deletion;
 }

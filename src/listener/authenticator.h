@@ -33,13 +33,16 @@ struct Deletion {
     kFlushAll,
     kFlushDb,
     kDropKeyspace,
-    kKeys,   // a range of keys, or a flush inside a script or a transaction
-    kOther,  // anything but keys, such as a queue
+    kPrefix,  // the keys of one database that begin with `prefix`
+    // Anything that a restore cannot select exactly, such as a queue, the functions of a keyspace,
+    // or the keys between two bounds.
+    kOther,
   };
   Kind kind = Kind::kOther;
   std::string action = {};
-  std::string keyspace = {};  // or one of its databases; empty for kOther
+  std::string keyspace = {};  // or one of its databases; may be empty for kOther
   Instant started_at = {};    // when the request arrived
+  std::string prefix = {};
 };
 // `caller` is null if access control is off.
 using OnDeletion =

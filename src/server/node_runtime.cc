@@ -89,6 +89,22 @@ constexpr Duration kStopPollInterval = Duration::millis(20);
 // others. The drop of a keyspace always has its own.
 constexpr Duration kEqualDeletionInterval = Duration::seconds(10);
 
+// Quotes a client's text for a command that an operator will paste into a shell. Returns nullopt if
+// the log or a terminal would escape it, or if it is too long for an event.
+std::optional<std::string> as_shell_word(std::string_view text) {
+  const auto is_escaped = [](unsigned char c) {
+    return c < ' ' || c == 0x7f || c == '\'' || c == '"' || c == '\\';
+  };
+  if (text.size() > limits::kNameBytesMax || text.starts_with("--") || !is_utf8(text) ||
+      std::ranges::any_of(text, is_escaped)) {
+    return std::nullopt;
+  }
+  const bool is_bare = !text.empty() && std::ranges::all_of(text, [](unsigned char c) {
+    return std::isalnum(c) != 0 || std::string_view("-_.:/").contains(static_cast<char>(c));
+  });
+  return is_bare ? std::string(text) : str_format("'{}'", text);
+}
+
 wal::SyncPolicy sync_policy(const std::string& word) {
   if (word == "interval") {
     return wal::SyncPolicy::kInterval;
@@ -950,14 +966,15 @@ void NodeRuntime::record_deletion(const Caller* caller, std::string_view peer,
                           .service = state::ServiceId::kMeta});
 }
 
+// A restore also brings back the keys that were deleted on purpose since, such as finished jobs. So
+// the command must select nothing beyond the range of the deletion.
 std::string NodeRuntime::undo_advice(const listener::Deletion& deletion) {
   using enum listener::Deletion::Kind;
   // A request with an unknown outcome may have any text as its keyspace, which no shell must get.
-  const bool is_name = std::ranges::all_of(deletion.keyspace, [](unsigned char c) {
-    return std::isalnum(c) != 0 || c == '-' || c == '_' || c == '.' || c == ':';
-  });
-  if (deletion.keyspace.empty() || !is_name) {
-    return "";
+  const std::optional<std::string> prefix = as_shell_word(deletion.prefix);
+  if (deletion.kind == kOther || as_shell_word(deletion.keyspace) != deletion.keyspace || !prefix) {
+    return " No command restores exactly what it deleted; see docs/reference/backup.md, \"Bring "
+           "back deleted keys\".";
   }
   if (const std::optional<kv::KeyspaceId> id = keyspaces_->resolve_locally(deletion.keyspace);
       id.has_value() && kv_->is_volatile(*id)) {
@@ -968,22 +985,23 @@ std::string NodeRuntime::undo_advice(const listener::Deletion& deletion) {
   }
   const env::Clock& cluster_clock = node_->clock();
   const Stamp received_at = cluster_clock.wall() - (cluster_clock.now() - deletion.started_at);
-  const auto command = [&deletion](const std::string& point) {
+  const auto command = [&deletion](const std::string& selection, const std::string& point) {
     return str_format(
-        "run quorate restore DIR --missing --keyspace {} --at {} with the directory of the archive "
-        "as DIR.",
-        deletion.keyspace, point);
+        "run quorate restore DIR {} --keyspace {} --at {} with the directory of the archive as "
+        "DIR.",
+        selection, deletion.keyspace, point);
   };
   // The restore searches the log from this time on, whose timestamps come from other clocks.
   const std::string search =
       format_timestamp(received_at - Duration::millis(Backups::kClockSkewMillisMax));
   switch (deletion.kind) {
-    case kFlushAll: return " To undo it, " + command("flushall:" + search);
-    case kFlushDb: return " To undo it, " + command("flushdb:" + search);
-    case kDropKeyspace: return " To undo it, " + command("drop:" + search);
+    case kFlushAll: return " To undo it, " + command("--missing", "flushall:" + search);
+    case kFlushDb: return " To undo it, " + command("--missing", "flushdb:" + search);
+    case kDropKeyspace: return " To undo it, " + command("--missing", "drop:" + search);
     default:
       return " To bring back the keys, without the writes of the last milliseconds, " +
-             command(format_timestamp(Stamp::from_millis(received_at.millis() - 1)));
+             command("--prefix " + *prefix,
+                     format_timestamp(Stamp::from_millis(received_at.millis() - 1)));
   }
 }
 

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/format.h"
 
 namespace quorate::resp {
 namespace {
@@ -198,6 +199,19 @@ bool LoginState::audit_request(std::string_view action, std::optional<Code> outc
     audit(action, may_run ? "requested" : "refused");
   }
   return may_run;
+}
+
+void LoginState::report_flush(std::string_view command, std::optional<redis::DbIndex> db,
+                              Instant started_at) const {
+  listener::Deletion deletion{.keyspace = keyspace_name(), .started_at = started_at};
+  if (command == "flushall") {
+    deletion.kind = listener::Deletion::Kind::kFlushAll;
+  } else if (command == "flushdb" && db.has_value()) {
+    deletion.kind = listener::Deletion::Kind::kFlushDb;
+    deletion.keyspace = kv::name_of_database(*db, keyspace_name());
+  }
+  deletion.action = str_format("{} in {}", command, deletion.keyspace);
+  report_deletion(deletion);
 }
 
 void LoginState::report_deletion(const listener::Deletion& deletion) const {

@@ -76,6 +76,10 @@ class LoginState {
   bool audit_request(std::string_view action, std::optional<Code> outcome) const;
   // Reports a flush or drop, for the events of the cluster.
   void report_deletion(const listener::Deletion& deletion) const;
+  // Reports a destructive Redis command, such as "flushdb". `db` is the database in which it runs,
+  // if that is known.
+  void report_flush(std::string_view command, std::optional<redis::DbIndex> db,
+                    Instant started_at) const;
 
   // ---- the keyspace -----------------------------------------------------------------------------
   // Switches the connection to the named keyspace. Nothing changes if there is no such keyspace.

@@ -411,9 +411,10 @@ void Pipeline::record_script_calls(const kv::RedisBatchResult& result) {
   };
   for (const std::string_view name : result.destructive_commands) {
     audit(name, "requested");
-    login_.report_deletion({listener::Deletion::Kind::kKeys,
-                            str_format("{} in {}", name, login_.keyspace_name()),
-                            login_.keyspace_name(), deadline_ - kLeaderTimeout});
+    const bool has_selected =
+        std::ranges::count(result.script_calls, "select", &redis::ScriptCallCount::name) > 0;
+    login_.report_flush(name, has_selected ? std::nullopt : std::optional(result.db),
+                        deadline_ - kLeaderTimeout);
   }
   for (const redis::ScriptCallCount& calls : result.script_calls) {
     if (calls.denied > 0) {

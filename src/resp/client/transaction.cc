@@ -7,6 +7,7 @@
 #include "base/assert.h"
 #include "base/format.h"
 #include "base/limits.h"
+#include "redis/db_index.h"
 #include "resp/client/reply_target.h"
 #include "resp/commands/families.h"
 
@@ -317,6 +318,18 @@ bool may_pipeline_exec(Client& client, Arguments) {
          client.has_room_in_every_batch(transaction.queued_bytes());
 }
 
+void report_flushes(const PendingExec& exec) {
+  const LoginState& login = exec.client.login();
+  redis::DbIndex db = login.db();
+  for (const Transaction::QueuedCommand& queued : exec.contents->commands) {
+    if (queued.entry->name == "select") {
+      db = redis::parse_db_index(exec.contents->arguments_of(queued)[1]).value_or(db);
+    } else if (redis::is_destructive(queued.entry->spec->flags)) {
+      login.report_flush(queued.entry->name, db, exec.client.context().clock.now());
+    }
+  }
+}
+
 void start_exec(Client& client, Arguments arguments, ReplyTicket ticket) {
   const auto fail = [&](std::string_view error) { reply_target_of(client, ticket).fail(error); };
   const Transaction::State state = client.transaction().state();
@@ -334,18 +347,13 @@ void start_exec(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (const std::string error = plan_exec(*exec, batch, route); !error.empty()) {
     return fail(error);
   }
+  report_flushes(*exec);
   for (const Transaction::QueuedCommand& queued : exec->contents->commands) {
     if (redis::is_destructive(queued.entry->spec->flags) ||
         (queued.entry->spec->flags & kAdmin) != 0) {
       client.audit(
           str_format("{} {} in a transaction", queued.entry->name, client.login().keyspace_name()),
           "requested");
-    }
-    if (redis::is_destructive(queued.entry->spec->flags)) {
-      const std::string keyspace = client.login().keyspace_name();
-      client.login().report_deletion({listener::Deletion::Kind::kKeys,
-                                      str_format("{} in {}", queued.entry->name, keyspace),
-                                      keyspace, client.context().clock.now()});
     }
     client.context().monitors.feed(client, *queued.entry, exec->contents->arguments_of(queued));
     if (!queued.runs_in_state_machine) {

@@ -545,11 +545,8 @@ void start_flush(Client& client, Arguments arguments, ReplyTicket ticket) {
     return target.fail(kSyntaxError);
   }
   if (const LoginState& login = client.login(); login.has_rights(rights::kWrite, "")) {
-    using enum listener::Deletion::Kind;
-    const std::string name = kAllDatabases ? login.keyspace_name() : login.database_name();
-    login.report_deletion({kAllDatabases ? kFlushAll : kFlushDb,
-                           (kAllDatabases ? "flushall in " : "flushdb in ") + name, name,
-                           client.context().clock.now()});
+    login.report_flush(kAllDatabases ? "flushall" : "flushdb", login.db(),
+                       client.context().clock.now());
   }
   flush_keys(target, {client.database(), kAllDatabases}, is_async, client.caller());
 }
