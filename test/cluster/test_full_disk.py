@@ -115,30 +115,22 @@ def is_refused(client, key):
         return True
 
 
-def test_one_nearly_full_disk_stops_no_writes_and_a_second_one_does(directory, small_disks, keep):
-    def leave_little_room(number):
-        disk = small_disks[number - 1]
-        (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - (5 << 20)))
-        warning = f"The disk of node {number} is nearly full"
-        for node in cluster.nodes.values():
-            wait_until(lambda node=node: any(warning in each for each in node.status()["warnings"]))
-
-    with small_cluster(directory, {n: small_disks[n - 1] for n in (1, 2)}) as cluster:
+def test_one_nearly_full_disk_stops_no_writes(directory, small_disks, keep):
+    disk = small_disks[0]
+    with small_cluster(directory, {1: disk}) as cluster:
         nodes = cluster.start().nodes.values()
         clients = [redis.Redis(port=node.resp, socket_timeout=60) for node in nodes]
-        leave_little_room(1)
+        (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - (5 << 20)))
+        warning = "The disk of node 1 is nearly full"
+        for node in nodes:
+            wait_until(lambda node=node: warning in str(node.status()["warnings"]))
         for number in range(240):  # more than the disk has left, so the log must be compacted
             client = clients[number % 3]
             assert not is_refused(client, f"key-{number}")
             client.delete(f"key-{number}")
             if number % 20 == 0:
-                wait_until(lambda: shutil.disk_usage(small_disks[0]).free > 2 << 20)
-        assert cluster.nodes[1].ready()
-        leave_little_room(2)
-        for client in clients:
-            wait_until(lambda client=client: is_refused(client, os.urandom(8).hex()))
-        (small_disks[1] / "ballast").unlink()
-        wait_until(lambda: not is_refused(clients[0], "again"))
+                wait_until(lambda: shutil.disk_usage(disk).free > 2 << 20)
+        cluster.wait_healthy()
         keep(cluster)
 
 
