@@ -20,6 +20,9 @@ constexpr std::string_view kPreallocatingSuffix = ".new";
 // zeros in advance, in pieces of this size. A piece takes less time than two small flushes, so a
 // flush that has to wait for it is not delayed much.
 constexpr size_t kPreallocationChunkBytes = env::File::kZeroBytesMax;
+// On a disk with latency, such pieces cannot keep up with a busy log. Preallocation then writes as
+// many at once as it lags behind, up to this number.
+constexpr size_t kCatchUpChunksMax = 16;
 // Preallocation syncs the file each time it has written this many bytes. Otherwise the zeros would
 // collect in the device's write cache, and the log's next sync would have to wait for all of them.
 constexpr size_t kUnsyncedBytesMax = 8 * kPreallocationChunkBytes;
@@ -43,6 +46,11 @@ uint32_t parse_file_number(std::string_view name, std::string_view prefix) {
     return number;
   }
   return 0;
+}
+
+// Returns how much of the next spare must be preallocated by now, so that it is ready in time.
+uint64_t scheduled_preallocation_bytes(const Segment& newest) {
+  return uint64_t{newest.end} + newest.end / 4;
 }
 
 std::string spare_name(uint32_t number) {
@@ -209,7 +217,8 @@ void Segments::schedule_preallocation() {
   }
   const Segment& newest = segments_.back();
   const bool log_is_busy = std::exchange(last_seen_end_, newest.end) != newest.end;
-  const bool is_on_schedule = !spares_.empty() || prealloc_offset_ >= newest.end + newest.end / 4;
+  const bool is_on_schedule =
+      !spares_.empty() || prealloc_offset_ >= scheduled_preallocation_bytes(newest);
   const bool can_wait = log_is_busy && newest.end <= newest.preallocated_bytes && is_on_schedule;
   prealloc_timer_ = timer_.start(
       clock_.now() + (can_wait ? kIdleCheckInterval : kPreallocationPause), [this, can_wait] {
@@ -222,22 +231,33 @@ void Segments::schedule_preallocation() {
 }
 
 void Segments::preallocate_chunk() {
+  const uint64_t scheduled = spares_.empty() ? scheduled_preallocation_bytes(segments_.back()) : 0;
+  const uint64_t lag = scheduled - std::min<uint64_t>(scheduled, prealloc_offset_);
+  const uint64_t chunks =
+      std::clamp<uint64_t>(lag / kPreallocationChunkBytes, 1, kCatchUpChunksMax);
   const uint64_t left = options_.segment_bytes - prealloc_offset_;
-  const auto chunk_bytes = static_cast<size_t>(std::min<uint64_t>(left, kPreallocationChunkBytes));
+  auto bytes = static_cast<size_t>(std::min(left, chunks * kPreallocationChunkBytes));
+  if (bytes > kPreallocationChunkBytes) {
+    bytes -= bytes % kPreallocationChunkBytes;
+  }
   const bool should_sync =
-      chunk_bytes == left || (prealloc_offset_ + chunk_bytes) % kUnsyncedBytesMax == 0;
-  prealloc_file_->write_zeros(prealloc_offset_, chunk_bytes,
-                              should_sync ? env::SyncMode::kData : env::SyncMode::kNone,
-                              [this, chunk_bytes](Status status) {
-                                prealloc_offset_ += chunk_bytes;
-                                if (!status.ok()) {
-                                  abort_spare();
-                                } else if (prealloc_offset_ >= options_.segment_bytes) {
-                                  finish_spare();
-                                } else {
-                                  schedule_preallocation();
-                                }
-                              });
+      bytes == left || prealloc_offset_ % kUnsyncedBytesMax + bytes >= kUnsyncedBytesMax;
+  const env::SyncMode sync = should_sync ? env::SyncMode::kData : env::SyncMode::kNone;
+  auto on_written = [this, bytes](Status status) {
+    prealloc_offset_ += bytes;
+    if (!status.ok()) {
+      abort_spare();
+    } else if (prealloc_offset_ >= options_.segment_bytes) {
+      finish_spare();
+    } else {
+      schedule_preallocation();
+    }
+  };
+  if (bytes <= kPreallocationChunkBytes) {
+    prealloc_file_->write_zeros(prealloc_offset_, bytes, sync, on_written);
+  } else {
+    prealloc_file_->write_background(prealloc_offset_, std::string(bytes, '\0'), sync, on_written);
+  }
 }
 
 void Segments::finish_spare() {
