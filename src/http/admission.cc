@@ -72,11 +72,11 @@ std::string destructive_audit_action(const Request& request) {
   return action;
 }
 
-// Returns the keyspace that a destructive request names. A cache region is a keyspace too.
-std::string keyspace_named_by(const SocketExchange& exchange) {
-  const Request& request = exchange.request();
-  if (exchange.route()->doc.service == state::ServiceId::kCache) {
-    return request.path_parameter("region");
+// Returns the keyspace that a destructive request names. A name in its path is that of a cache
+// region, which is a keyspace too.
+std::string keyspace_named_by(const Request& request) {
+  if (!request.path_parameters.empty()) {
+    return request.path_parameters.front().second;
   }
   return std::string(request.query_value("keyspace").value_or("default"));
 }
@@ -337,7 +337,7 @@ void Connection::run_and_audit(const std::shared_ptr<Server::SharedState>& share
   const Request& request = exchange->request();
   const bool may_destroy = request.caller != nullptr && exchange->route()->doc.is_destructive &&
                            request.caller->may_destroy_or_configure();
-  if (may_destroy && !shared->options.is_keyspace_known(keyspace_named_by(*exchange))) {
+  if (may_destroy && !shared->options.is_keyspace_known(keyspace_named_by(request))) {
     exchange->defer_audit();
   }
   if (exchange->is_audit_deferred() || (request.caller != nullptr && changes_cluster(*exchange))) {

@@ -526,8 +526,9 @@ void NodeAdmin::add_warnings(const meta::ClusterMap& map, http::ClusterStatus& s
           "Node {} is near its memory limit, so pushes onto lists are refused.", node.id));
     }
     if (report.is_short_of_disk) {
-      const bool is_refused =
-          deps_.node.memory_shortage_error(state::ServiceId::kKv).reason() == Reason::kDiskFull;
+      const bool is_refused = std::ranges::any_of(all_services(), [this](const auto& service) {
+        return deps_.node.memory_shortage_error(service.id).reason() == Reason::kDiskFull;
+      });
       status.warnings.push_back(str_format("The disk of node {} is nearly full{}.", node.id,
                                            is_refused
                                                ? ", so writes that add data are refused"

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""If the disks of a majority are nearly full, the nodes refuse only the writes that add data. A node
-with a full disk exits and says why. The others continue, and the node recovers when it is restarted
-with free space."""
+"""If the disks of a majority are nearly full, the nodes refuse only the writes that add data. A
+node with a full disk exits and says why. The others continue, and the node recovers when it is
+restarted with free space."""
 
 import contextlib
 import os

@@ -42,6 +42,7 @@ FOUNDATIONS = {
         "kv",
         "src/server/services/cache_service_host.",
     ): "a cache region holds the keys of a keyspace",
+    ("kv", "src/server/monitors/subscription_monitor."): "subscriptions are stored with the keys",
     ("kv", "src/server/services/resp_"): "a command of Redis is a transaction on keys",
     ("kv", "src/server/console/sampler."): "the same",
 }
