@@ -13,6 +13,7 @@
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
 #include "raft/types.h"
+#include "redis/db_index.h"
 #include "server/backup/backups.h"
 #include "server/services/all_services.h"
 
@@ -100,32 +101,74 @@ struct LoggedDeletion {
   kv::KeyspaceId database;
   bool is_step = false;
   Revision revision = {};  // after an atomic flush that has found keys; otherwise zero
+  // True if other writes precede the flush in the same logged command, which no restore can split.
+  bool follows_writes = false;
 };
 
-std::optional<LoggedDeletion> deletion_in(const state::BatchCommand& logged,
-                                          std::string_view encoded_answer) {
+// Returns the flushes among the commands of a transaction, a pipeline or a script.
+std::vector<LoggedDeletion> flushes_in(const kv::RedisBatch& batch,
+                                       const kv::RedisBatchResult& result) {
+  using enum RestorePoint::Deletion;
+  std::vector<LoggedDeletion> flushes;
+  Reader reader(result.conditions_met ? batch.commands : batch.else_commands);
+  std::string_view replies = result.replies;
+  redis::DbIndex db = batch.db;
+  bool has_written = false;
+  std::vector<std::string_view> words;
+  for (size_t at = 0; redis::read_command(reader, words); ++at) {
+    // The effects of a script are the commands that have succeeded, and have no replies.
+    if (batch.kind != kv::RedisBatch::Kind::kEffects) {
+      const size_t size = at < result.reply_sizes.size() ? result.reply_sizes[at] : 0;
+      const std::string_view reply = replies.substr(0, size);
+      replies.remove_prefix(reply.size());
+      if (reply.empty() || reply.starts_with('-')) {
+        continue;
+      }
+    }
+    std::string error;
+    const redis::Command* const command = redis::find_command(words, error);
+    const std::string_view name = command == nullptr ? "" : command->name;
+    if (name == "select") {
+      db = redis::parse_db_index(words[1]).value_or(db);
+    } else if (name == "flushall" || name == "flushdb") {
+      flushes.push_back({name == "flushall" ? kFlushAll : kFlushDb,
+                         kv::keyspace_of(kv::parent_keyspace(batch.keyspace), db), false,
+                         result.revision, has_written});
+    } else if (command != nullptr && (command->flags & redis::kWrite) != 0) {
+      has_written = true;
+    }
+  }
+  return flushes;
+}
+
+std::vector<LoggedDeletion> deletions_in(const state::BatchCommand& logged,
+                                         std::string_view encoded_answer) {
   using enum RestorePoint::Deletion;
   if (logged.service != state::ServiceId::kKv || encoded_answer.empty()) {
-    return std::nullopt;
+    return {};
   }
   const Result<kv::Command> command = kv::decode_command(state::without_routing(logged.body));
   const kv::Answer answer = kv::decode_answer(encoded_answer);
   if (!command.ok() || std::holds_alternative<Status>(answer)) {
-    return std::nullopt;
+    return {};
+  }
+  if (const auto* const batch_result = std::get_if<kv::RedisBatchResult>(&answer)) {
+    const kv::RedisBatch* const batch = kv::redis_batch_of(*command);
+    return batch == nullptr ? std::vector<LoggedDeletion>() : flushes_in(*batch, *batch_result);
   }
   if (const auto* const drop = std::get_if<kv::DropKeyspace>(&*command)) {
-    return LoggedDeletion{kDrop, drop->keyspace};
+    return {LoggedDeletion{kDrop, drop->keyspace}};
   }
   if (const auto* const step = std::get_if<kv::DeleteRange>(&*command); step && step->is_flush) {
-    return LoggedDeletion{kFlushDb, step->keyspace, true};
+    return {LoggedDeletion{kFlushDb, step->keyspace, true}};
   }
   const auto* const flush = std::get_if<kv::Flush>(&*command);
   const auto* const result = std::get_if<kv::DeleteResult>(&answer);
   if (flush == nullptr || result == nullptr || result->more) {
-    return std::nullopt;
+    return {};
   }
-  return LoggedDeletion{flush->include_all_databases ? kFlushAll : kFlushDb, flush->keyspace, false,
-                        result->count == 0 ? Revision() : result->revision};
+  return {LoggedDeletion{flush->include_all_databases ? kFlushAll : kFlushDb, flush->keyspace,
+                         false, result->count == 0 ? Revision() : result->revision}};
 }
 
 // True if the deletion has affected a database that the undo of `wanted` in `database` restores.
@@ -566,7 +609,8 @@ Status RestorePlan::find_deletion(uint32_t group, const RestorePoint& point,
       first = deletion;
       cutoffs_[group] = {rebuilt->applied.value(), ordinal};
       limit_ms_ = std::max(limit_ms_.value_or(0), millis_of(rebuilt->stamp));
-    } else if (first && (deletion.revision > first->revision || deletion.is_step)) {
+    } else if (first && (deletion.revision > first->revision || deletion.is_step ||
+                         (deletion.follows_writes && !first->follows_writes))) {
       is_repeated = true;  // the retry of a command has the revision of the first attempt
     }
   };
@@ -574,9 +618,11 @@ Status RestorePlan::find_deletion(uint32_t group, const RestorePoint& point,
     state::BatchReader commands(entry.payload);
     CommandObserver observer([&](size_t ordinal, std::string_view answer) {
       state::BatchCommand command;
-      const auto deletion = commands.next(command) ? deletion_in(command, answer) : std::nullopt;
-      if (deletion.has_value() && overlaps(*deletion, *point.before, database)) {
-        on_deletion(*deletion, ordinal);
+      const bool is_valid = commands.next(command);
+      for (const LoggedDeletion& deletion : deletions_in(command, is_valid ? answer : "")) {
+        if (overlaps(deletion, *point.before, database)) {
+          on_deletion(deletion, ordinal);
+        }
       }
     });
     const uint64_t at_ms = millis_of(entry.timestamp);
@@ -587,6 +633,11 @@ Status RestorePlan::find_deletion(uint32_t group, const RestorePoint& point,
     return !is_repeated;
   };
   RETURN_IF_ERROR(replay(group, *rebuilt, progress, on_entry));
+  if (first.has_value() && first->follows_writes) {
+    warnings_.insert(
+        "the flush followed other writes of the same transaction, script or pipeline, so the keys "
+        "are restored as they were before these writes");
+  }
   if (first.has_value() && first->is_step) {
     warnings_.insert(
         "the keys were deleted in steps, as in a keyspace with an index, so writes that were made "

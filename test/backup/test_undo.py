@@ -7,6 +7,7 @@ import itertools
 import json
 import random
 import re
+import shlex
 import threading
 
 import pytest
@@ -52,7 +53,7 @@ def undo_command(cluster, action, archive):
     """Returns the words of the command in the event, once the archive has the deletion."""
     catch_up(cluster, archive)
     command = re.search(r"quorate (restore DIR .* --at \S+)", event_of(cluster, action))[1]
-    return command.replace("DIR", str(archive)).split()
+    return shlex.split(command.replace("DIR", str(archive)))
 
 
 def test_missing_undoes_a_flush_and_keeps_later_writes(single, tmp_path):
@@ -174,6 +175,74 @@ def test_the_undo_of_flushdb_restores_only_that_database(single, tmp_path):
     )
     say(single, *undo_command(single, "flushdb in default", tmp_path))
     assert set(everything(port)) == {(0, b"zero"), (0, b"late")}
+
+
+FLUSH_SCRIPT = "return redis.call('flushdb')"
+
+
+@pytest.mark.parametrize(
+    "deletion",
+    [
+        ["SELECT 1", "MULTI", "FLUSHDB", "EXEC"],
+        ["MULTI", "SELECT 1", "FLUSHDB", "SELECT 0", "EXEC"],
+        ["SELECT 1", ("EVAL", FLUSH_SCRIPT, "0")],
+        ["SELECT 1", "MULTI", ("EVAL", FLUSH_SCRIPT, "0"), "EXEC"],
+    ],
+    ids=["transaction", "select_in_transaction", "script", "script_in_transaction"],
+)
+def test_the_undo_of_a_nested_flushdb_brings_back_no_finished_job(single, tmp_path, deletion):
+    port = single.nodes[1].resp
+    catch_up(single, tmp_path)
+    send(port, "RPUSH jobs charge", "SELECT 1", "SET page 1")
+    send(port, *deletion)
+    send(port, "LPOP jobs")
+    done = run(single, *undo_command(single, "flushdb in db1", tmp_path))
+    assert done.returncode == 0 and b"warning" not in done.stderr, done
+    assert set(everything(port)) == {(1, b"page")}
+
+
+@pytest.mark.parametrize("prefix", ["price:", "{é} $(id) *"])
+def test_the_undo_of_a_deleted_prefix_brings_back_no_finished_job(single, tmp_path, prefix):
+    first, second = database(single), database(single, 1)
+    first.mset({f"{prefix}1": 5, "session": 1})
+    second.set(f"{prefix}2", 5)
+    catch_up(single, tmp_path)
+    moment(single)
+    say(single, "kv", "delete-range", "--prefix", prefix)
+    first.delete("session")
+    second.delete(f"{prefix}2")
+    say(single, *undo_command(single, "POST /v1/kv:delete_range", tmp_path))
+    assert (first.keys(), second.keys()) == ([f"{prefix}1"], [])
+
+
+def test_an_event_has_no_command_if_none_restores_only_what_was_deleted(single, tmp_path):
+    catch_up(single, tmp_path)
+    script = f"redis.call('select', 3) {FLUSH_SCRIPT}"
+    send(single.nodes[1].resp, "MULTI", "FUNCTION FLUSH", "EXEC", ("EVAL", script, "0"))
+    say(single, "kv", "delete-range", "--start", "a", "--end", "b")
+    say(single, "kv", "delete-range", "--prefix", "it's")
+    wait_until(lambda: say(single, "cluster", "events").count("docs/reference/backup.md") == 4)
+    assert "quorate restore" not in say(single, "cluster", "events")
+
+
+def test_the_undo_of_a_flush_in_a_transaction_is_exact_or_warns(single, tmp_path):
+    port = single.nodes[1].resp
+    for name in "shop", "twice", "mixed", "watched":
+        say(single, "keyspace", "create", name)
+    catch_up(single, tmp_path)
+    flush = "MULTI", "FLUSHALL", "EXEC"
+    keys, _ = write_around(port, lambda: send(port, SHOP, *flush))
+    send(port, "KV.USE twice", "SET a 1", "FLUSHALL", "SET b 1", *flush)
+    send(port, "KV.USE mixed", "SET a 1", "MULTI", "SET b 1", "FLUSHALL", "EXEC")
+    send(port, "KV.USE watched", "WATCH a", "SET a 1", *flush, "DEL a")
+    for name, warning in (
+        ("twice", b"a second flush"),
+        ("mixed", b"followed other writes"),
+        ("watched", b"no complete flushall"),
+    ):
+        assert warning in run(single, *undo_command(single, f"flushall in {name}", tmp_path)).stderr
+    assert b"warning" not in run(single, *undo_command(single, "flushall in shop", tmp_path)).stderr
+    assert set(send(port, SHOP, *[("GET", key) for key in keys])[1:]) == {b"new"}
 
 
 def test_the_undo_says_what_it_cannot_bring_back(single, tmp_path):
@@ -345,8 +414,8 @@ def test_a_restore_fails_if_its_unique_index_cannot_be_built(single, tmp_path):
 
 
 def test_deletions_are_logged_and_recommend_only_a_restore_that_helps(single, tmp_path):
-    client = database(single, 2)
-    client.flushdb()
+    database(single, 2).flushdb()
+    client = database(single, 3)
     assert "has no archive" in event_of(single, "flushdb in db2")
     catch_up(single, tmp_path)
     client.eval("return redis.call('flushall')", 0)
@@ -363,15 +432,15 @@ def test_deletions_are_logged_and_recommend_only_a_restore_that_helps(single, tm
         "DELETE /v1/queues/mails",
         "flushall in pages",
     ):
-        assert "restore" not in event_of(single, action)
+        assert "quorate restore" not in event_of(single, action)
         wait_until(lambda action=action: f"sent {action}" in single.nodes[1].log_text())
-    for action, name in (
-        ("flushall in default", "default"),
-        ("flushdb in default", "default"),
-        ("POST /v1/kv:delete_range", "db4"),
+    for action, selection in (
+        ("flushall in default", "--missing --keyspace default"),
+        ("flushdb in db3", "--missing --keyspace db3"),
+        ("POST /v1/kv:delete_range", "--prefix a --keyspace db4"),
     ):
         command = re.search(
-            rf"quorate restore DIR --missing --keyspace {name} --at \S+Z", event_of(single, action)
+            rf"quorate restore DIR {selection} --at \S+Z", event_of(single, action)
         )[0]
         wait_until(lambda command=command: command in single.nodes[1].log_text())
 
