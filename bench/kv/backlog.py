@@ -184,7 +184,7 @@ class Bench:
             with self.reporting_heap("a snapshot and a backup", servers):
                 self.take_snapshot(cluster)
                 subprocess.run(
-                    [BINARY, "backup", backup, "--node", f"127.0.0.1:{nodes[1].http}"],
+                    [BINARY, "backup", backup, "--force", "--node", f"127.0.0.1:{nodes[1].http}"],
                     check=True,
                     capture_output=True,
                 )

@@ -106,7 +106,7 @@ def compare_with_redis(count, folder):
             send_all(server.resp, request)
             settled_bytes(server)
         connect(node.resp).set("string:0", bytes(200))  # so that no existing snapshot is new enough
-        backup = seconds_of(node, lambda: quorate(node, "backup", path))
+        backup = seconds_of(node, lambda: quorate(node, "backup", path, "--force"))
         save = seconds_of(peer, lambda: connect(peer.resp).save() and None)
         fresh = target.start().nodes[1]
         restore = seconds_of(fresh, lambda: quorate(fresh, "restore", path))
@@ -127,7 +127,7 @@ def compare_with_redis(count, folder):
             for name in ["with", "without"] * 3:
                 first, begun = sequence.acknowledged, time.monotonic()
                 if name == "with":
-                    quorate(node, "backup", path)
+                    quorate(node, "backup", path, "--force")
                 else:
                     time.sleep(rates["with"][1] - rates["without"][1])
                 rates[name][0] += sequence.acknowledged - first
@@ -164,7 +164,7 @@ def large(gigabytes, folder):
         with sequence.writing(node.resp, per_second=2_500):
             time.sleep(1)
             at_least, begun = sequence.acknowledged, time.monotonic()
-            quorate(node, "backup", folder / "large.qb")
+            quorate(node, "backup", folder / "large.qb", "--force")
             seconds = time.monotonic() - begun
         print(
             f"the backup took {seconds:.0f} s, with "
@@ -180,7 +180,7 @@ def under_writes(folder):
 
     def backup_seconds():
         begun = time.monotonic()
-        quorate(node, "backup", path)
+        quorate(node, "backup", path, "--force")
         return time.monotonic() - begun
 
     with Cluster(folder / "source", settings=settings) as source:

@@ -315,7 +315,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The last backup is more than 26 hours old"
-          action: "Check the job that runs quorate backup. This alert does not fire before the first backup."
+          action: "Check the job that runs quorate backup, for example with journalctl -u quorate-backup. An archive does not count as a backup. This alert does not fire before the first backup."
       - alert: QuorateArchiveLagging
         expr: min by (job, archive) (quorate_archive_lag_seconds) > 900
         labels: {severity: warning}

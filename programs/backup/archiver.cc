@@ -2,6 +2,7 @@
 #include "programs/backup/archiver.h"
 
 #include <sys/file.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <boost/json/serialize.hpp>
@@ -12,6 +13,7 @@
 #include "base/text.h"
 #include "programs/backup/plan.h"
 #include "programs/cli/requests.h"
+#include "server/logger.h"
 
 namespace quorate::cli {
 namespace {
@@ -333,7 +335,6 @@ Status Archiver::copy_base() {
       log_event("base", str_format("{}, {}, as of {}", base_path_, format_size(base_job_->bytes()),
                                    format_time(newest_base_at_ms_)));
       base_job_.reset();
-      (void)context_.call({.method = "POST", .target = "/cluster/backups"});
     }
   }
   return Status::success();
@@ -381,6 +382,10 @@ Status Archiver::prune() {
 
 void Archiver::log_event(const std::string& event, const std::string& text) {
   const boost::json::object line = {{"event", event}, {"text", text}};
+  if (server::is_journal(STDOUT_FILENO)) {
+    const bool is_warning = event == "waiting" || event == "damaged" || event == "gap";
+    context_.print(is_warning ? "<4>" : "<6>");
+  }
   context_.print(
       (context_.json() ? boost::json::serialize(line) : str_format("{}: {}", event, text)) + "\n");
 }

@@ -98,6 +98,11 @@ ExitCode create(CommandContext& command_context) {
     return command_context.usage_error(
         "standard output is a terminal; redirect it, or name a file");
   }
+  if (std::error_code ignored; path != "-" && std::filesystem::is_regular_file(path, ignored) &&
+                               !command_context.arguments().has("--force")) {
+    return command_context.fail(Status(
+        Code::kAlreadyExists, path + " exists; choose another name, or add --force to replace it"));
+  }
   // With --survivor, use only the named node. A failover could reach a node whose replicas are
   // older or empty.
   if (is_survivor) {
@@ -283,6 +288,7 @@ ExitCode verify(CommandContext& context) {
 // ---- the command table --------------------------------------------------------------------------
 
 constexpr FlagSpec kCreateFlags[] = {
+    {"--force", "", "replace FILE if it exists"},
     {"--survivor", "", "copy the data of one node after a majority was lost for good"},
     {"--before", "NUMBER,...", "save a halted group as it was before this command"}};
 constexpr FlagSpec kFollowFlags[] = {

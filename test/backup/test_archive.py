@@ -167,7 +167,7 @@ def test_the_cluster_keeps_the_log_for_an_archiver_also_across_restarts(director
         f"{directory}/source", settings={**STEADY, "storage.snapshot_log_bytes": "1MiB"}
     ) as source:
         name = catch_up(source.start(), archive).split("the name ")[1].split()[0]
-        assert any(
+        assert not any(  # a base backup must not hide that the nightly backup is overdue
             metric(node, "quorate_backup_completed_timestamp_seconds") for node in source.running()
         )
         run(source, "kv", "put", "{one}a", "between")
