@@ -10,6 +10,7 @@ import pytest
 from backups import run
 from cluster import STEADY, Cluster
 from interruptions import interrupt_after
+from node_metrics import largest_sample as metric
 from redis_data import LIBRARY, assert_same, everything, send
 from redis_random import real_redis
 
@@ -62,9 +63,31 @@ def test_a_mirror_deletes_the_majority_of_keys_only_with_force(ours, copy):
     assert_same(everything(copy.target), everything(copy.source))
 
 
+@pytest.mark.parametrize(
+    "add", ["RPUSH k {}", "SADD k {}", "HSET k {} v", "ZADD k 1 {}", "XADD k {} f v"]
+)
+def test_a_mirror_deletes_the_majority_of_elements_only_with_force(ours, copy, add):
+    send(copy.target, "SELECT 2", *map(add.format, range(1, 11)))
+    before = everything(copy.target)
+    send(copy.source, "SELECT 2", "SET k other-type")
+    assert "would delete 10 of the 10 elements" in ours.say(f"{copy.line} --mirror", 1)
+    send(copy.source, "SELECT 2", "DEL k", add.format(1))
+    assert "would delete 9 of the 10 elements" in ours.say(f"{copy.line} --mirror --follow", 1)
+    assert everything(copy.target) == before
+    send(copy.source, "SELECT 2", *map(add.format, range(2, 6)))
+    assert "both sides are the same" in ours.say(f"{copy.line} --mirror")
+
+
+def test_a_mirror_deletes_the_majority_of_libraries_only_with_force(ours, copy):
+    send(copy.target, ("FUNCTION", "LOAD", LIBRARY))
+    assert "would delete 1 of the 1 function libraries" in ours.say(f"{copy.line} --mirror", 1)
+    assert send(copy.target, "FUNCTION LIST") != [[]]
+    assert "1 libraries deleted" in ours.say(f"{copy.line} --mirror --force")
+
+
 def test_the_dry_run_of_a_copy_counts_and_changes_nothing(ours, copy):
     send(copy.source, *KEYS, ("FUNCTION", "LOAD", LIBRARY))
-    send(copy.target, "MSET list:0 x list:1 x extra x")
+    send(copy.target, "RPUSH list:0 x", "RPUSH list:1 x", "SET extra x")
     before = everything(copy.target)
     assert "exists, so nothing was copied" in ours.say(f"{copy.line} --dry-run", 1)
     assert (
@@ -111,14 +134,16 @@ def test_files_are_imported_and_exported_as_a_dry_run_and_again(ours, tmp_path):
         assert send(ours.port, "MGET a b") == [[b"new", None]]
 
 
-def test_an_interrupted_backup_leaves_the_older_file(ours, tmp_path):
+def test_a_backup_replaces_a_file_only_with_force_and_only_when_it_is_complete(ours, tmp_path):
     path = tmp_path / "night.qb"
     ours.say(f"backup {path}")
     older = path.read_bytes()
     send(ours.port, *KEYS)
-    interrupt_after(ours.node, ["backup", path], b"/backup/open")
+    assert metric(ours.node, "quorate_backup_completed_timestamp_seconds")
+    assert "add --force to replace it" in ours.say(f"backup {path}", 1)
+    interrupt_after(ours.node, ["backup", path, "--force"], b"/backup/open")
     assert path.read_bytes() == older
-    ours.say(f"backup {path}")
+    ours.say(f"backup {path} --force")
     assert path.read_bytes() != older and ours.say(f"backup verify {path}")
 
 

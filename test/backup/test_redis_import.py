@@ -14,6 +14,7 @@ import pytest
 
 from backups import run
 from cluster import BINARY, STEADY, Cluster, free_port
+from newer_redis import newer_redis
 from redis_data import FAR, LIBRARY, assert_same, every_kind, everything, send, writing
 from redis_random import real_redis
 from redis_servers import RedisProcess, valkey_9_1
@@ -75,6 +76,29 @@ def test_an_import_reports_keys_missing_from_redis_and_mirror_mode_deletes_them(
         done = run(ours, "kv", "import", url, "--mirror", "--force", "--json")
         assert done.returncode == 0 and json.loads(done.stdout)["deleted"] == 3, done
         assert list(everything(port)) == [(0, b"other")]
+
+
+def test_an_import_names_the_keys_with_properties_that_quorate_lacks(ours, tmp_path):
+    with real_redis(tmp_path) as old:
+        many = " ".join(f"m{number}" for number in range(1_200))
+        send(old, "SADD admins ada guest", f"SADD large {many} guest", "SADD users ada")
+        send(old, "MSET licence 1 plain 1")
+        with newer_redis(old, expiring_members=[b"guest"], blessed_keys=[b"licence"]) as port:
+            done = run(ours, "kv", "import", f"redis://127.0.0.1:{port}")
+    assert done.returncode == 1 and b"3 could not be copied or differ" in done.stdout, done
+    assert b"'admins': its members have TTLs" in done.stderr, done
+    assert b"'large': its members have TTLs" in done.stderr, done
+    assert b"'licence': it was copied without the protection of BLESS" in done.stderr, done
+    assert sorted(send(ours.nodes[1].resp, "KEYS *")[0]) == [b"licence", b"plain", b"users"]
+
+
+@pytest.mark.parametrize("version", ["7.10.0", "8.8.9", "8.12.2", "10.0.0"])
+def test_an_import_warns_about_a_source_that_is_newer_than_our_tests(ours, tmp_path, version):
+    with real_redis(tmp_path) as old, newer_redis(old, version.encode()) as port:
+        done = run(ours, "kv", "import", f"redis://127.0.0.1:{port}")
+    is_newer = version in ("8.12.2", "10.0.0")
+    assert done.returncode == 0, done
+    assert (f"warning: Redis {version} is newer".encode() in done.stderr) == is_newer, done
 
 
 def test_a_database_is_not_imported_into_itself(ours):

@@ -53,7 +53,7 @@ constexpr FlagSpec kWatchFlags[] = {
     {"--count", "N", "exit after this many changes"},
     kKeyspace};
 constexpr FlagSpec kOverwrite = {
-    "--force", "", "overwrite the target's keys and functions; let --mirror delete most keys"};
+    "--force", "", "overwrite the target's keys and functions; let --mirror delete most data"};
 constexpr FlagSpec kDryRun = {"--dry-run", "", "change nothing, and print what would be copied"};
 constexpr FlagSpec kMirror = {"--mirror", "",
                               "overwrite, and delete the keys and functions that the source lacks"};

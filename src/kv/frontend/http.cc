@@ -965,7 +965,7 @@ constexpr std::string_view kImportExportCommands =
     ",del,exists,get,hscan,hset,lrange,rpush,sadd,set,sscan,time,type,pttl,xadd,xclaim,xdel,xgroup,"
     "xinfo,xrange,xsetid,xtrim,zadd,zrange,xpending,pexpire,pexpireat,pexpiretime,persist,rename,"
     "renamenx,hpexpireat,hpexpiretime,function list,function load,function delete,script load,"
-    "config get,config set,object freq,xack,xrevrange,";
+    "config get,config set,object freq,xack,xrevrange,llen,scard,hlen,zcard,xlen,";
 
 bool is_import_export_command(redis::Arguments words) {
   const std::string name = lower_case(words[0]);

@@ -17,6 +17,26 @@
 namespace quorate::cli {
 namespace {
 
+// Returns the name and version from the reply to INFO, if no test has run with so new a release.
+std::string untested_release_in(const std::string& info) {
+  struct Release {
+    std::string_view name;
+    std::pair<int, int> newest_tested;
+  };
+  // Valkey comes first, because it reports a version of Redis too.
+  constexpr Release kReleases[] = {{"Valkey", {9, 1}}, {"Redis", {8, 8}}};
+  for (const auto& [name, newest_tested] : kReleases) {
+    const std::string field = str_format("\n{}_version:", lower_case(name));
+    if (const size_t at = info.find(field); at != std::string::npos) {
+      const size_t begin = at + field.size();
+      const std::string text = info.substr(begin, info.find_first_of("\r\n", begin) - begin);
+      const std::pair version(std::atoi(text.c_str()), std::atoi(&text[text.find('.') + 1]));
+      return version > newest_tested ? str_format("{} {}", name, escape_for_terminal(text)) : "";
+    }
+  }
+  return "";
+}
+
 class RedisEnd final : public CopyEnd {
  public:
   Status open(CommandContext& context, const std::optional<RedisUrl>& url,
@@ -32,6 +52,10 @@ class RedisEnd final : public CopyEnd {
     const Result<ReplyTree> info = run_one({"INFO"});
     RETURN_IF_ERROR(info);
     is_quorate = info->text.contains("quorate_version:");
+    if (!is_quorate) {
+      untested_release = untested_release_in(info->text);
+      RETURN_IF_ERROR(probe_features());
+    }
     // Every node of Quorate serves all slots.
     if (!is_quorate && info->text.contains("cluster_enabled:1")) {
       return read_slots();
@@ -137,6 +161,15 @@ class RedisEnd final : public CopyEnd {
 
  private:
   using CallCounts = std::map<std::string, int64_t>;
+
+  // A server that has one of these commands complains about its missing arguments.
+  Status probe_features() {
+    const Result<std::vector<ReplyTree>> replies = run({{"SPEXPIRETIME"}, {"BLESS"}});
+    RETURN_IF_ERROR(replies);
+    has_member_ttls = replies->front().text.starts_with("ERR wrong number of arguments");
+    has_blessed_keys = replies->back().text.starts_with("ERR wrong number of arguments");
+    return Status::success();
+  }
 
   // A node of Quorate may answer a PING before it knows of the latest writes, but CLIENT TRACKING
   // waits for them. Only RESP3 allows that command between invalidations.

@@ -44,6 +44,8 @@ class CopyEnd : public RedisEndpoint {
   [[nodiscard]] virtual bool may_have_replaced_stream(uint64_t /*length*/) { return false; }
 
   bool is_quorate = true;
+  // Names the server, such as "Redis 9.0.1", if it is newer than the releases that we have tested.
+  std::string untested_release;
   std::bitset<kSlots> slots = ~std::bitset<kSlots>();  // a master of a Redis Cluster has only some
 };
 

@@ -47,14 +47,18 @@ Result<std::vector<ReplyTree>> read_field_expiries(RedisEndpoint& source,
   return replies;
 }
 
-// Builds an HPEXPIRETIME command for the hash fields in an HSCAN reply. Returns an empty command if
-// the reply has no such fields.
-Strings field_expiry_command(ElementCursor element_cursor, const ReplyTree& page) {
-  if (element_cursor.type != Type::kHash || page.is_error()) {
+// Builds the command that reads the expiry times of the fields or members in a reply of HSCAN or
+// SSCAN. Returns an empty command if the reply has no elements that could expire.
+Strings field_expiry_command(const RedisEndpoint& source, ElementCursor element_cursor,
+                             const ReplyTree& page) {
+  const bool is_hash = element_cursor.type == Type::kHash;
+  if (page.is_error() ||
+      !(is_hash || (element_cursor.type == Type::kSet && source.has_member_ttls))) {
     return {};
   }
   const std::vector<Strings> fields = element_cursor.parse_page(page);
-  Strings command = {"HPEXPIRETIME", element_cursor.key, "FIELDS", std::to_string(fields.size())};
+  Strings command = {is_hash ? "HPEXPIRETIME" : "SPEXPIRETIME", element_cursor.key,
+                     is_hash ? "FIELDS" : "MEMBERS", std::to_string(fields.size())};
   for (const Strings& field : fields) {
     command.push_back(field[0]);
   }
@@ -121,8 +125,7 @@ class CollectionReader {
         sink_(sink) {}
 
   // `reply` is the reply to the command for the first page, which the caller has already sent.
-  // For a hash, `expiries` is the reply to field_expiry_command() for that page. `head` is for a
-  // stream.
+  // `expiries` is the reply to field_expiry_command() for that page. `head` is for a stream.
   Status read(ReplyTree reply, ReplyTree expiries, StreamHead head) {
     RETURN_IF_ERROR(emit({"DEL", key_}));
     const bool is_stream = element_cursor_.type == Type::kStream;
@@ -156,7 +159,8 @@ class CollectionReader {
       RETURN_IF_ERROR(next);
       reply = std::move(next->front());
       expiries = {};
-      if (const Strings command = field_expiry_command(element_cursor_, reply); !command.empty()) {
+      if (const Strings command = field_expiry_command(source_, element_cursor_, reply);
+          !command.empty()) {
         next = read_field_expiries(source_, {command});
         RETURN_IF_ERROR(next);
         expiries = std::move(next->front());
@@ -175,15 +179,17 @@ class CollectionReader {
     return !reply.is_error();
   }
 
-  // Emits the commands that add these elements and set their TTLs. For a hash, `expiries` is the
-  // HPEXPIRETIME reply for the same fields; it is null if no field can have a TTL.
+  // Emits the commands that add these elements and set their TTLs. `expiries` is the reply to
+  // field_expiry_command() for the same elements; it is null if none of them can have a TTL.
   Status add_with_expiries(std::vector<Strings> elements, const ReplyTree& expiries) {
     constexpr int64_t kNoSuchField = -2;
     std::vector<Strings> kept;
     std::vector<Strings> commands;
     for (size_t at = 0; at < elements.size(); ++at) {
       const ReplyTree& time = expiries.at(at);
-      if (time.number > 0) {
+      if (time.number > 0 && element_cursor_.type == Type::kSet) {
+        sink_.failures.emplace(key_, "its members have TTLs, which Quorate does not support");
+      } else if (time.number > 0) {
         commands.push_back({"HPEXPIREAT", key_, time.text, "FIELDS", "1", elements[at][0]});
       }
       if (time.number != kNoSuchField) {  // otherwise the field has just expired
@@ -350,14 +356,14 @@ class CollectionReader {
 };
 
 // Collections are read in pages, and `pages` has the first page of each key. Reads the expiry times
-// of the hash fields in these pages, with one pipeline of HPEXPIRETIME commands.
+// of the elements in these pages, with one pipeline.
 Result<std::vector<ReplyTree>> read_first_expiries(
     RedisEndpoint& source, const std::vector<std::pair<ElementCursor, int64_t>>& keys_to_read,
     const std::vector<ReplyTree>& pages) {
   std::vector<Strings> commands;
   std::vector<size_t> key_indexes;
   for (size_t at = 0; at < keys_to_read.size(); ++at) {
-    if (Strings command = field_expiry_command(keys_to_read[at].first, pages[at]);
+    if (Strings command = field_expiry_command(source, keys_to_read[at].first, pages[at]);
         !command.empty()) {
       commands.push_back(std::move(command));
       key_indexes.push_back(at);
@@ -408,7 +414,7 @@ Status read_key_batch(RedisEndpoint& source, std::span<const std::string> keys, 
       sink.failures.emplace(keys[at], (type_name.is_error() ? type_name : expiry).text);
     } else if (!type.has_value() && type_name.text != "none") {
       sink.failures.emplace(keys[at],
-                            str_format("its type {} belongs to a Redis module", type_name.text));
+                            str_format("Quorate does not support its type, {}", type_name.text));
     } else if (type.has_value() && expiry.number != -2) {
       const uint64_t limit =
           type == Type::kStream && sink.skips_entries(keys[at]) ? 1 : kElementsPerCommand;
@@ -530,6 +536,44 @@ std::string describe_difference(const FingerprintSink::Fingerprint& source,
   return "";
 }
 
+// A blessed key is copied, because its value matters more than its protection.
+Status report_blessed_keys(RedisEndpoint& source, std::span<const std::string> keys,
+                           KeySink& sink) {
+  if (!source.has_blessed_keys) {
+    return Status::success();
+  }
+  std::vector<Strings> commands;
+  for (const std::string& key : keys) {
+    commands.push_back({"BLESS", "GET", key});
+  }
+  const Result<std::vector<ReplyTree>> replies = source.run(commands);
+  RETURN_IF_ERROR(replies);
+  for (size_t at = 0; at < keys.size(); ++at) {
+    const ReplyTree& flags = (*replies)[at];
+    if (flags.is_error() && !flags.text.contains("no such key")) {
+      return Status(Code::kPreconditionFailed, "BLESS GET: " + flags.text);
+    }
+    if (!flags.items.empty()) {
+      sink.failures.emplace(keys[at],
+                            "it was copied without the protection of BLESS, which "
+                            "Quorate does not support");
+    }
+  }
+  return Status::success();
+}
+
+// Returns the command that counts the elements of this type, or null if it has only one value.
+const char* length_command_name(std::optional<Type> type) {
+  switch (type.value_or(Type::kString)) {
+    case Type::kList: return "LLEN";
+    case Type::kSet: return "SCARD";
+    case Type::kHash: return "HLEN";
+    case Type::kSortedSet: return "ZCARD";
+    case Type::kStream: return "XLEN";
+    default: return nullptr;
+  }
+}
+
 }  // namespace
 
 Status read_keys(RedisEndpoint& source, std::span<const std::string> keys, KeySink& sink) {
@@ -554,6 +598,7 @@ Result<std::map<std::string, std::string>> compare_keys(
   RETURN_IF_ERROR(read_keys(target, keys, target_sink));
   RETURN_IF_ERROR(source_status.get());
   source_sink.failures.merge(target_sink.failures);
+  RETURN_IF_ERROR(report_blessed_keys(source, keys, source_sink));
   for (const std::string& key : keys) {
     if (const std::string text =
             describe_difference(source_sink.take_fingerprint(key),
@@ -581,6 +626,35 @@ Result<Strings> existing_keys(RedisEndpoint& peer, std::span<const std::string> 
     }
   }
   return found;
+}
+
+Result<std::vector<KeyLength>> lengths_of(RedisEndpoint& peer, std::span<const std::string> keys) {
+  std::vector<Strings> commands;
+  for (const std::string& key : keys) {
+    commands.push_back({"TYPE", key});
+  }
+  const Result<std::vector<ReplyTree>> types = peer.run(std::exchange(commands, {}));
+  RETURN_IF_ERROR(types);
+  std::vector<KeyLength> lengths;
+  std::vector<size_t> key_indexes;  // for each command
+  for (size_t at = 0; at < keys.size(); ++at) {
+    const std::string& type = (*types)[at].text;
+    lengths.push_back({type, type == "none" ? 0u : 1u});
+    if (const char* const name = length_command_name(kv::parse_type(type))) {
+      commands.push_back({name, keys[at]});
+      key_indexes.push_back(at);
+    }
+  }
+  const Result<std::vector<ReplyTree>> counts = peer.run(commands);
+  RETURN_IF_ERROR(counts);
+  for (size_t at = 0; at < commands.size(); ++at) {
+    const ReplyTree& count = (*counts)[at];
+    if (count.is_error() && !count.text.starts_with("WRONGTYPE")) {  // the key may have changed
+      return Status(Code::kPreconditionFailed, str_format("{}: {}", commands[at][0], count.text));
+    }
+    lengths[key_indexes[at]].elements = static_cast<uint64_t>(count.number);
+  }
+  return lengths;
 }
 
 Result<std::map<std::string, std::string>> libraries_of(RedisEndpoint& peer) {

@@ -65,6 +65,13 @@ class KeyWriter final : public KeySink {
     const std::set<std::string>& verified_streams);
 // Returns the subset of `keys` that exist on the peer.
 [[nodiscard]] Result<Strings> existing_keys(RedisEndpoint& peer, std::span<const std::string> keys);
+struct KeyLength {
+  std::string type;       // as in the reply to TYPE
+  uint64_t elements = 0;  // 1 for a string, and 0 for a missing key
+};
+// Returns the length of each key. REQUIRES: there are at most kKeysPerPipeline keys.
+[[nodiscard]] Result<std::vector<KeyLength>> lengths_of(RedisEndpoint& peer,
+                                                        std::span<const std::string> keys);
 // Returns the source code of each Redis function library, by the library's name.
 [[nodiscard]] Result<std::map<std::string, std::string>> libraries_of(RedisEndpoint& peer);
 

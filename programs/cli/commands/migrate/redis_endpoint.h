@@ -30,6 +30,9 @@ class RedisEndpoint {
   [[nodiscard]] Result<ReplyTree> run_one(const Strings& command);
 
   std::string label;  // its name in the report of a comparison
+  // Features of Redis 8.12 that Quorate lacks. A copy must report the keys that use them.
+  bool has_member_ttls = false;
+  bool has_blessed_keys = false;
 };
 
 void append_resp(const Strings& command, std::string& out);

@@ -101,6 +101,12 @@ class DatabaseCopier {
       context_.io().error(
           "quorate: the source is one node of a Redis Cluster; run the import for each master\n");
     }
+    if (!source_.untested_release.empty()) {
+      context_.io().error(str_format(
+          "quorate: warning: {} is newer than the releases that we have tested, so the comparison "
+          "cannot notice if a key loses a property that is new in it\n",
+          source_.untested_release));
+    }
     RETURN_IF_ERROR(choose_databases());
     if (source_.is_quorate && target_.is_quorate && !is_dry_run_) {
       RETURN_IF_ERROR(check_source_is_not_target(databases_.front()));
@@ -155,6 +161,10 @@ class DatabaseCopier {
     // The failures that a change in the target has caused, such as an eviction. They are reported,
     // and not repaired, because the cause would remain.
     std::set<std::string> disturbed_keys = {};
+  };
+  struct Loss {
+    uint64_t deleted = 0;
+    uint64_t kept = 0;
   };
   using BatchHandler = Result<Failures> (DatabaseCopier::*)(Database&, Keys);
 
@@ -248,7 +258,8 @@ class DatabaseCopier {
   }
 
   // Fails if the copy would overwrite or delete keys in the target without the user's consent. If
-  // --mirror would delete most keys, the source has probably lost its data, or is the wrong one.
+  // --mirror would delete most keys, elements or libraries, the source has probably lost its data,
+  // or is the wrong one.
   Status check_consent() {
     if (is_forced_ && (mirrors_ || !follows_) && !is_dry_run_) {
       return Status::success();
@@ -256,21 +267,72 @@ class DatabaseCopier {
     for (Database& database : databases_) {
       RETURN_IF_ERROR(check_database(database));
     }
-    if (!mirrors_ || is_forced_ || census.only_in_target <= census.in_both) {
+    if (!guards_mirror()) {
+      return Status::success();
+    }
+    RETURN_IF_ERROR(check_loss({census.only_in_target, census.in_both}, "keys"));
+    RETURN_IF_ERROR(check_loss(element_loss_, "elements"));
+    const Result<Loss> library_loss = count_lost_libraries();
+    RETURN_IF_ERROR(library_loss);
+    return check_loss(*library_loss, "function libraries");
+  }
+
+  [[nodiscard]] bool guards_mirror() const { return mirrors_ && !is_forced_; }
+
+  Status check_loss(Loss loss, std::string_view what) const {
+    if (loss.deleted <= loss.kept) {
       return Status::success();
     }
     return Status(
         Code::kPreconditionFailed,
         str_format(
-            "--mirror would delete {} of the {} keys in {}, so nothing was changed. Check that {} "
+            "--mirror would delete {} of the {} {} in {}, so nothing was changed. Check that {} "
             "has the data, and that you have named the right keyspace; if so, add --force",
-            census.only_in_target, census.only_in_target + census.in_both, target_.label,
-            source_.label));
+            loss.deleted, loss.deleted + loss.kept, what, target_.label, source_.label));
+  }
+
+  // A key of the target keeps at most as many elements as it has in the source.
+  Status count_lost_elements(const Database& database, Strings target_keys) {
+    std::erase_if(target_keys, [](const auto& key) { return !redis::key_error(key).empty(); });
+    for (Keys rest = target_keys; !rest.empty();) {
+      const Keys batch = rest.first(std::min(kKeysPerPipeline, rest.size()));
+      rest = rest.subspan(batch.size());
+      const Result<std::vector<KeyLength>> before = lengths_of(target_, batch);
+      RETURN_IF_ERROR(before);
+      const Result<std::vector<KeyLength>> after =
+          lengths_of(source_, database.is_in_source ? batch : Keys());
+      RETURN_IF_ERROR(after);
+      for (size_t at = 0; at < batch.size(); ++at) {
+        const auto& [type, elements] = (*before)[at];
+        const bool has_same_type = database.is_in_source && (*after)[at].type == type;
+        const uint64_t kept = has_same_type ? std::min(elements, (*after)[at].elements) : 0;
+        element_loss_.kept += kept;
+        element_loss_.deleted += elements - kept;
+      }
+      RETURN_IF_ERROR(poll_changes());
+    }
+    return Status::success();
+  }
+
+  Result<Loss> count_lost_libraries() {
+    Loss loss;
+    if (!covers_keyspace()) {
+      return loss;
+    }
+    RETURN_IF_ERROR(select(databases_.front()));
+    const auto source_libraries = libraries_of(source_);
+    const auto target_libraries = libraries_of(target_);
+    RETURN_IF_ERROR(source_libraries);
+    RETURN_IF_ERROR(target_libraries);
+    for (const auto& [name, code] : *target_libraries) {
+      ++(source_libraries->contains(name) ? loss.kept : loss.deleted);
+    }
+    return loss;
   }
 
   // --follow deletes the keys that the source lacks, so it needs an empty target or --mirror.
   Status check_database(Database& database) {
-    const Result<Strings> target_keys = sorted_keys(target_, database);
+    Result<Strings> target_keys = sorted_keys(target_, database);
     RETURN_IF_ERROR(target_keys);
     if (target_keys->empty() && !is_dry_run_) {
       return Status::success();
@@ -290,6 +352,9 @@ class DatabaseCopier {
       }
       ++(is_in_both ? census.in_both : census.only_in_target);
     }
+    if (guards_mirror()) {
+      return count_lost_elements(database, std::move(*target_keys));
+    }
     return Status::success();
   }
 
@@ -304,6 +369,12 @@ class DatabaseCopier {
 
   [[nodiscard]] bool deletes_extra_keys() const { return mirrors_ || follows_; }
 
+  // If only one database is copied, the target may also hold function libraries from other
+  // servers. So extra libraries are only reported or deleted when all databases are copied.
+  [[nodiscard]] bool covers_keyspace() const {
+    return all_databases_ && databases_[1].is_in_target;
+  }
+
   Status copy_functions(bool overwrites) {
     RETURN_IF_ERROR(select(databases_.front()));
     const auto source_libraries = libraries_of(source_);
@@ -315,10 +386,7 @@ class DatabaseCopier {
         return already_exists_error("the library " + escape_for_terminal(name));
       }
     }
-    // If only one database is copied, the target may also hold function libraries from other
-    // servers. So extra libraries are only reported or deleted when all databases are copied.
-    const bool covers_keyspace = all_databases_ && databases_[1].is_in_target;
-    if (!overwrites && follows_ && covers_keyspace && !target_libraries->empty()) {
+    if (!overwrites && follows_ && covers_keyspace() && !target_libraries->empty()) {
       return already_exists_error("the library " +
                                   escape_for_terminal(target_libraries->begin()->first));
     }
@@ -334,9 +402,9 @@ class DatabaseCopier {
       return status.ok();
     };
     for (const auto& [name, code] : *target_libraries) {
-      if (covers_keyspace && !source_libraries->contains(name) && deletes_extra_keys()) {
+      if (covers_keyspace() && !source_libraries->contains(name) && deletes_extra_keys()) {
         deleted_libraries += run_library_command(name, {"FUNCTION", "DELETE", name}) ? 1 : 0;
-      } else if (covers_keyspace && !source_libraries->contains(name)) {
+      } else if (covers_keyspace() && !source_libraries->contains(name)) {
         library_failures_.emplace(name, "it exists only in " + target_.label);
       }
     }
@@ -752,6 +820,7 @@ class DatabaseCopier {
   bool all_databases_ = true;
   std::vector<Database> databases_;
   Failures library_failures_;
+  Loss element_loss_;  // only counted if guards_mirror()
 };
 
 std::string dry_run_summary(const CommandContext& context, const DatabaseCopier& copier) {
@@ -792,6 +861,7 @@ ExitCode run_copier(CommandContext& context, DatabaseCopier& copier) {
   const json::object summary_json = {{"copied", copier.copied},
                                      {"deleted", copier.deleted},
                                      {"libraries", copier.libraries},
+                                     {"deleted_libraries", copier.deleted_libraries},
                                      {"failed", copier.failed}};
   std::string text = pluralize(copier.copied, "key");
   if (copier.libraries != 0) {
@@ -800,6 +870,9 @@ ExitCode run_copier(CommandContext& context, DatabaseCopier& copier) {
   text += " copied";
   if (copier.deleted != 0) {
     text += str_format(", {} deleted", copier.deleted);
+  }
+  if (copier.deleted_libraries != 0) {
+    text += str_format(", {} libraries deleted", copier.deleted_libraries);
   }
   if (context.json()) {
     context.print(json::serialize(summary_json) + "\n");
