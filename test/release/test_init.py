@@ -4,6 +4,7 @@
 import contextlib
 import os
 import pathlib
+import re
 import shutil
 import signal
 import socket
@@ -372,6 +373,25 @@ def test_a_replacement_takes_the_name_of_a_lost_machine_and_its_place_in_the_fil
     assert add(hosts[3], "--replace", "4").stdout == f"{made}/node-5\n"
     for path in "client.env", "node-5/quorate.conf":
         assert f"{hosts[2]}:" not in (made / path).read_text()
+
+
+def test_the_current_hosts_can_start_a_new_cluster_after_a_replacement(directory):
+    *lost, fourth = own_hosts(4)
+    made = pathlib.Path(directory) / "made"
+    assert quorate("init", *lost, "--dir", made).returncode == 0
+    assert quorate("init", "--add", fourth, "--replace", 1, "--dir", made).returncode == 0
+    before = (made / "node-2/quorate.conf").read_text()
+    refused = quorate("init", "--recover", *lost, "--dir", made)
+    assert refused.returncode == 2 and "with --add first" in refused.stderr
+    assert (made / "node-2/quorate.conf").read_text() == before
+    done = quorate("init", "--recover", lost[1], fourth, "--dir", made)
+    assert done.returncode == 0 and (made / "node-3/replaced").exists(), done
+    after = (made / "node-2/quorate.conf").read_text()
+    (old_id,), (new_id,) = (re.findall("^id = .*", text, re.M) for text in (before, after))
+    assert old_id != new_id and before.split("[tls]")[1] == after.split("[tls]")[1]
+    with running(made / "node-2"), running(made / "node-4"):
+        client = redis.Redis.from_url(done.stdout.strip(), ssl_ca_certs=str(made / "ca.pem"))
+        assert eventually(lambda: client.set("greeting", "hello"))
 
 
 def test_a_reload_says_that_a_changed_root_token_needs_a_restart(directory, tmp_path):
