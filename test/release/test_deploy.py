@@ -9,6 +9,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import time
 
 import pytest
 import redis
@@ -121,14 +122,49 @@ def unit_settings(name):
 
 def test_each_unit_has_its_own_user_and_a_restricted_file_system():
     units = [unit_settings(path.stem) for path in (DEPLOY / "systemd").glob("*.service")]
-    assert len({unit["User"] for unit in units}) == len(units) == 4
+    assert len({unit["User"] for unit in units}) == len(units) == 5
     assert all(unit.get("ProtectSystem") == "strict" and "ProtectHome" in unit for unit in units)
 
 
-def test_the_archiver_has_the_restrictions_of_a_node():
+@pytest.mark.parametrize("name", ["quorate-archiver", "quorate-backup"])
+def test_the_backup_units_have_the_restrictions_of_a_node(name):
     node = list(unit_settings("quorate").items())
     restrictions = node[node.index(("NoNewPrivileges", "yes")) :]
-    assert set(restrictions) <= unit_settings("quorate-archiver").items()
+    assert set(restrictions) - {("WantedBy", "multi-user.target")} <= unit_settings(name).items()
+
+
+@pytest.mark.parametrize("failing", ["nothing", "backup quorate-*", "backup verify *"])
+def test_the_nightly_backup_deletes_old_files_only_after_a_verified_one(tmp_path, failing):
+    text = (DEPLOY / "systemd/quorate-backup.service").read_text().replace("\\\n", " ")
+    command = re.sub(r"([$%])\1", r"\1", re.search("^ExecStart=(.*)", text, re.M)[1])
+    (tmp_path / "quorate").write_text(
+        f'#!/bin/sh\ncase "$*" in {failing.replace(" ", "?")}) exit 1; esac\ntouch "${{3:-$2}}"'
+    )
+    (tmp_path / "quorate").chmod(0o755)
+    for name, days in ("quorate-old.qb", 7.5), ("quorate-recent.qb", 6.5), ("manual.qb", 30):
+        (tmp_path / name).touch()
+        os.utime(tmp_path / name, (time.time() - days * 86_400,) * 2)
+    variables = dict([unit_settings("quorate-backup")["Environment"].split("=")])
+    variables["PATH"] = f"{tmp_path}:{os.environ['PATH']}"
+    done = subprocess.run(shlex.split(command), cwd=tmp_path, env=variables, timeout=60)
+    left = {re.sub(r"\d{8}-\d{6}", "new", path.stem) for path in tmp_path.glob("*.qb")}
+    assert (done.returncode == 0) == (failing == "nothing") == ("quorate-old" not in left)
+    assert {"quorate-recent", "manual"} <= left
+    assert ("quorate-new" in left) == (failing != "backup quorate-*")
+
+
+def test_a_node_gives_its_lines_a_priority_only_in_the_journal(tmp_path):
+    with Cluster(tmp_path / "cluster", count=1) as cluster:
+        node = cluster.nodes[1]
+        node.log.touch()
+        log = node.log.stat()
+        for inode, info, warning in (log.st_ino + 1, "", ""), (log.st_ino, "<6>", "<4>"):
+            node.environment["JOURNAL_STREAM"] = f"{log.st_dev}:{inode}"
+            cluster.start()
+            redis.Redis(port=node.resp, socket_timeout=60).flushall()
+            assert re.search(rf"^{info}\d\S+ info  start ", node.log_text(), re.M)
+            assert re.search(rf"^{warning}\d\S+ warn  deleted ", node.log_text(), re.M)
+            node.kill()
 
 
 # ---- containers ---------------------------------------------------------------------------------

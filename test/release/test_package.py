@@ -54,6 +54,7 @@ def test_the_debian_package_contains_a_working_server_and_its_units(packages, tm
         "lib/systemd/system/quorate.service",
         "lib/systemd/system/quorate-worker.service",
         "lib/systemd/system/quorate-archiver.service",
+        "lib/systemd/system/quorate-backup.timer",
         "usr/bin/quorate-bench",
         "usr/share/doc/quorate/deploy/haproxy/haproxy.cfg",
         "usr/share/bash-completion/completions/quorate",
@@ -469,10 +470,15 @@ def test_the_production_guide_works_with_systemd_and_haproxy(podman, tmp_path):
         check_stream_worker_unit(lambda script: on("db3", script), operator, token)
         for host in ("balancer", "db2"):
             check_archiver_unit(lambda script, host=host: on(host, script), operator)
+        check_backup_timer(lambda script: on("balancer", script))
         check_warning_of_the_package(lambda script: on("balancer", script))
+        warnings = on("db1", "journalctl -u quorate -p warning")
+        assert " warn  " in warnings and " info  " not in warnings
 
         on("db3", "echo 'nonsense = 1' >>/etc/quorate/quorate.conf; systemctl restart quorate")
         eventually(lambda: on("db3", "systemctl show --value -p ActiveState quorate"), "failed")
+        assert "nonsense" in on("db3", "journalctl -u quorate -p err")
+        check_purge(lambda script: on("db3", script))
 
 
 def check_haproxy(machine, network, url, authority):
@@ -527,6 +533,33 @@ def check_archiver_unit(machine, operator):
     assert machine(f"nsenter --target {pid} --mount ls /etc/quorate") == "ca.pem"
 
 
+def check_backup_timer(machine):
+    folder = "/var/lib/quorate-backup"
+    machine(
+        "cp -p /etc/quorate/archiver.env /etc/quorate/backup.env\n"
+        "systemctl enable --now quorate-backup.timer; systemctl start quorate-backup"
+    )
+    assert "03:00:00" in machine("systemctl list-timers quorate-backup.timer")
+    assert "intact" in machine(f"quorate backup verify {folder}/quorate-20*.qb")
+    machine(
+        f"rm {folder}/*; touch -d '8 days ago' {folder}/quorate-old.qb\n"
+        "echo QUORATE_TOKEN=wrong >>/etc/quorate/backup.env; ! systemctl start quorate-backup"
+    )
+    assert machine(f"ls {folder}") == "quorate-old.qb"
+    machine("sed -i '$d' /etc/quorate/backup.env; systemctl start quorate-backup")
+    assert re.fullmatch(r"quorate-\d{8}-\d{6}\.qb", machine(f"ls {folder}"))
+
+
+def check_purge(machine):
+    """The stream engine has been removed, and its settings are still there."""
+    machine("touch /etc/quorate/notes; dpkg --remove quorate")
+    assert "root.token" in machine("ls /etc/quorate")
+    assert "The data in /var/lib/quorate was kept" in machine("dpkg --purge quorate")
+    assert machine("ls /etc/quorate").split() == ["ca.pem", "notes", "stream-worker.env"]
+    assert "Kept in /etc/quorate: notes\n" in machine("dpkg --purge quorate-stream; echo end")
+    assert machine("ls /var/lib/quorate")
+
+
 def check_warning_of_the_package(machine):
     reinstall = "dpkg --install /root/quorate_*.deb 2>&1"
     machine("""printf '[resp]\\nlisten = "0.0.0.0:7001"\\n' >/etc/quorate/quorate.conf""")
@@ -535,6 +568,13 @@ def check_warning_of_the_package(machine):
         "mkdir /etc/systemd/system/quorate.service.d; cd /etc/systemd/system/quorate.service.d\n"
         "printf '[Service]\\nEnvironment=QUORATE_ACCESS_TRUST_NETWORK=true\\n' >override.conf"
     )
+    assert "TRUST_NETWORK" not in machine(reinstall)
+    machine(
+        "cd /etc/systemd/system/quorate.service.d\n"
+        "printf '[Service]\\nEnvironmentFile=-/etc/default/quorate\\n' >override.conf"
+    )
+    assert "QUORATE_ACCESS_TRUST_NETWORK=true" in machine(reinstall)
+    machine("""echo 'QUORATE_ACCESS_TRUST_NETWORK="true"' >/etc/default/quorate""")
     assert "TRUST_NETWORK" not in machine(reinstall)
 
 
