@@ -348,8 +348,8 @@ KINDS = [
 ]
 # The first three only modify another command. The others are errors with the default settings.
 UNMEASURED = {"FENCE", "ONCE", "READ", "OBJECT FREQ", "OBJECT IDLETIME"}
-# Valkey does not have these.
-UNMEASURED |= {"DELEX", "DIGEST", "XACKDEL", "XDELEX", "CLIENT MAINT_NOTIFICATIONS"}
+# Valkey 9.1 does not have these.
+UNMEASURED |= {"DELEX", "DIGEST", "INCREX", "XACKDEL", "XDELEX", "CLIENT MAINT_NOTIFICATIONS"}
 
 
 SCRIPT = "return(redis.call('get',KEYS[1]))"

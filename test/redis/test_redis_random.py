@@ -19,6 +19,7 @@ from redis_random import (
     encoded,
     load_families,
     real_redis,
+    run_all,
     version_at,
 )
 from redis_servers import connect, redis_7_0, redis_7_4, redis_8_8
@@ -70,6 +71,33 @@ def ports_7_4(ports, tmp_path_factory):
 @pytest.mark.parametrize("family", CHANGED)
 def test_commands_changed_since_redis_7_0_agree_with_redis_7_4(ports_7_4, family, rounds):
     Comparison(ports_7_4, random.getrandbits(32), [family]).run(rounds(50_000, 3_000))
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_prices_and_times_have_the_digits_of_redis_7_4(ports_7_4, protocol):
+    chance = random.Random(1)
+    numbers = [
+        *(str(chance.randrange(-(10**7), 10**7) / 100) for _ in range(150)),
+        *(str(round(1799490000 + chance.random() * 1000, 3)) for _ in range(150)),
+        *(f"{digits}e{power}" for digits in ("1", "-25", "12345678") for power in range(-16, 15)),
+        *"0 1e19 4611686018427387904 12345678901230000000 1e308 5e-324 inf -inf".split(),
+    ]
+    script = (
+        "local number = tonumber(ARGV[1]) redis.call('set', 'k', number) "
+        "return {redis.call('get', 'k'), redis.call('zscore', 'z', ARGV[1]), {double = number}, "
+        "tostring(number), number < 1e300 and number > -1e300 and cjson.encode(number)}"
+    )
+    commands = [f"HELLO {protocol}".split(), ["FLUSHALL"]]
+    for number in numbers:
+        commands += [["ZINCRBY", "z", number, number], ["EVAL", script, "0", number]]
+    commands += map(
+        str.split, ["ZRANGE z 0 -1 WITHSCORES", "ZUNION 1 z WITHSCORES", "ZPOPMAX z 1000"]
+    )
+    commands.append(["EVAL", "return redis.call('incrby', 'zero', -tonumber('0'))", "0"])
+    commands = [[word.encode() for word in words] for words in commands]
+    ours, theirs = (run_all(port, commands)[1:] for port in ports_7_4)
+    for words, our_reply, their_reply in zip(commands[1:], ours, theirs, strict=True):
+        assert our_reply == their_reply, words
 
 
 def large_collection(chance, key, command, element):

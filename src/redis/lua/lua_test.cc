@@ -42,7 +42,7 @@ TEST(lua, lua_values_are_converted_to_replies) {
   check({{"return {KEYS[1], ARGV[1], 3.9, true, false, {ok='a\\r\\nb'}, nil, 1}",
           "*6 key argument :3 :1 _ +a  b"},
          {"return {1e300, {double=0.1}, {map={a=1}}, {set={b=1}}}",
-          "*4 :-9223372036854775808 0.10000000000000001 *2 a :1 *1 b"},
+          "*4 :-9223372036854775808 0.1 *2 a :1 *1 b"},
          {"return redis.error_reply('a\\r\\n+OK b')", "-a  +OK b"},
          {"return redis.error_reply('word')", "-ERR word"}});
 }
@@ -71,7 +71,7 @@ TEST(lua, lua_values_are_converted_to_resp3_reply_types) {
 
 TEST(lua, commands_return_values_or_raise_errors) {
   check({{"return {redis.call('ping').ok, redis.call('echo', 0.1), redis.call('echo', 2^53)}",
-          "*3 PONG 0.10000000000000001 9007199254740992"},
+          "*3 PONG 0.1 9007199254740992"},
          {"return redis.pcall('select', 99).err", "ERR DB index is out of range"},
          {"return select(2, pcall(redis.call, 'select', 99))", "ERR DB index is out of range"},
          {"\nredis.call('nothing')", "-ERR Unknown Redis command called from script script: "},

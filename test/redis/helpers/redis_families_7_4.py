@@ -7,15 +7,31 @@ from redis_families_ordered import STREAMS, timeless
 REDIS_MIN = (7, 4)
 
 
+def without_negative_lag(reply):
+    if not isinstance(reply, list):
+        return reply
+    return [
+        max(each, 0) if before == b"lag" and each else without_negative_lag(each)
+        for before, each in zip([None, *reply], reply)
+    ]
+
+
 def same_counters(ours, theirs):
-    return timeless(ours) == timeless(theirs)
+    return timeless(ours) == timeless(without_negative_lag(theirs))
+
+
+# Redis 7.4 does not cap ENTRIESREAD, so redis_families_newer.py compares its larger values.
+UNCAPPED_STEPS = [
+    step.replace("ENTRIESREAD count", "ENTRIESREAD 0") if isinstance(step, str) else step
+    for step in STREAMS[1]
+]
 
 
 FAMILIES = {
     "stream_groups": (
         STREAMS[0],
         [
-            *STREAMS[1],
+            *UNCAPPED_STEPS,
             "XSETID key id [ ENTRIESADDED length ] [ MAXDELETEDID id ]",
             "XREAD [ COUNT count ] STREAMS ( key ( id | $ | > ) | key key id id )",
             *["XREADGROUP GROUP group consumer [ COUNT count ] [ NOACK ] STREAMS key ( > | id )"]

@@ -3,6 +3,7 @@
 if the installed Redis has them."""
 
 from redis_families import WORDS, near, page, pairs
+from redis_families_7_4 import same_counters
 from redis_families_ordered import LONG_STREAMS, STREAMS, same_info
 
 REDIS_MIN = (8, 8)
@@ -135,13 +136,36 @@ FAMILIES = {
             f"DELEX key [ {COMPARISON} ]",
             f"DELEX key ( {COMPARISON} )",
             f"! SET key text ( {COMPARISON} ) [ GET | KEEPTTL | {TIME} ]",
-            f"! SET key text ( {COMPARISON} | NX | XX | GET ) ...",
+            # Redis 8.8 lets NX or XX follow a condition. Later versions and Quorate do not.
+            f"! SET key text [ ( NX | XX | GET ) ... ] [ ( {COMPARISON} | GET ) ... ]",
             # With GET and a malformed digest, Redis sends two replies.
             f"SET key text ( {COMPARISON} )",
             f"! GETEX key ( {COMPARISON} )",
             f"MSETEX {COUNTED_PAIRS} [ NX | XX | KEEPTTL ]",
             f"! MSETEX {COUNTED_PAIRS} [ NX | XX ] ( {TIME} )",
             f"! MSETEX {COUNTED_PAIRS} ( NX | XX | KEEPTTL | GET | PERSIST | IFNE 1 | {TIME} ) ...",
+        ],
+    ),
+    "bounded_counters": (
+        {**WORDS, "decimal": ["0", "1", "-2.5", "0.125", "1e3", "-7", "x"]},
+        [
+            *[
+                "INCREX key [ BYINT integer ] [ LBOUND integer ] [ UBOUND integer ] [ SATURATE ] "
+                "[ PERSIST ]"
+            ]
+            * 3,
+            f"! INCREX key [ UBOUND integer ] [ {TIME} ] [ ENX ] [ PERSIST ]",
+            "! INCREX key ( BYINT 1 | BYFLOAT 'x | LBOUND 0 | SATURATE | ENX | PX 9000000 ) ...",
+            *[
+                "! INCREX 'real BYFLOAT ( decimal | 'inf ) [ LBOUND ( decimal | '-inf ) ] "
+                "[ UBOUND ( decimal | 'inf ) ] [ SATURATE ] [ EX seconds [ ENX ] ]"
+            ]
+            * 3,
+            "SET 'real ( decimal | 'inf )",
+            "SET key ( integer | value )",
+            "! EXPIRE key seconds",
+            "SADD key member",
+            "DEL key",
         ],
     ),
     "bit_operators": (
@@ -155,6 +179,16 @@ FAMILIES = {
             "! EXPIRE key seconds",
             "SADD key member",
             "DEL key",
+        ],
+    ),
+    "stream_counters": (
+        STREAMS[0],
+        [
+            "XADD key 1-* 'f 'v",
+            "XGROUP CREATE key group ( id | 0 | $ ) MKSTREAM [ ENTRIESREAD count ]",
+            "XGROUP SETID key group ( id | 0 | $ ) ENTRIESREAD count",
+            "! XREADGROUP GROUP group consumer COUNT 2 STREAMS key >",
+            *[("XINFO GROUPS key", same_counters)] * 2,
         ],
     ),
     "stream_references": (

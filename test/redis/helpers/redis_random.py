@@ -30,6 +30,7 @@ import importlib
 import math
 import pathlib
 import random
+import re
 import shutil
 import socket
 import subprocess
@@ -205,9 +206,16 @@ def parsed(reply):
     return int(reply[1:]) if reply.startswith(b":") else reply[:-2].decode("latin-1")
 
 
-def unsigned_zero(reply):
-    """Quorate stores the score -0 as 0. Redis does so in small sets only."""
-    return reply.replace(b",-0\r\n", b",0\r\n").replace(b"$2\r\n-0\r\n", b"$1\r\n0\r\n")
+def scores_as_numbers(reply):
+    """Gives equal scores the same text. Redis 7.0 prints more digits, and later versions sometimes
+    another last digit. Quorate stores the score -0 as 0, which Redis does in small sets only."""
+    score = rb"(?:(,)|(\$)\d+\r\n)(-0|-?\d{17,}|-?\d+\.\d+|-?[\d.]+e[-+]\d+)\r\n"
+
+    def rewritten(found):
+        text = repr(float(found[3]) + 0).removesuffix(".0").encode()
+        return b",%s\r\n" % text if found[1] else b"$%d\r\n%s\r\n" % (len(text), text)
+
+    return re.sub(score, rewritten, reply)
 
 
 def encoded(commands):
@@ -356,7 +364,7 @@ class Comparison:
         if ours == theirs:
             return
         if commands[0][0].upper().startswith((b"Z", b"BZ")):
-            ours, theirs = ([*map(unsigned_zero, replies)] for replies in (ours, theirs))
+            ours, theirs = ([*map(scores_as_numbers, replies)] for replies in (ours, theirs))
             if ours == theirs:
                 return
         pairs = [(a[:1], b[:1]) for a, b in zip(ours, theirs) if a != b]

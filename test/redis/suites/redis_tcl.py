@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs Redis's own tests of types, keys, transactions, scripts and messages on three nodes.
 
-The tests come from Debian's source package of Redis 7.0, or from a source tree of Redis 7.4. Each
-must pass, or be listed with a reason in redis_tcl_differences*.txt. Listed tests are skipped,
-because some of them would hang, and count as not passed.
+The tests come from Debian's newest source package of Redis, or from a source tree. Each must pass,
+or be listed with a reason in redis_tcl_differences.txt. Listed tests are skipped, because some of
+them would hang, and count as not passed.
 """
 
 import argparse
@@ -19,9 +19,10 @@ from cluster import STEADY, Cluster, free_port
 
 HERE = pathlib.Path(__file__).resolve().parent
 CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache")
+KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 UNITS = """type/string type/incr type/list type/list-2 type/list-3 type/set type/zset type/hash
-    type/stream type/stream-cgroups keyspace scan sort expire multi bitops bitfield geo hyperloglog
-    pubsub pubsubshard tracking scripting functions quit""".split()
+    type/hash-field-expire type/stream type/stream-cgroups keyspace scan sort expire multi bitops
+    bitfield geo hyperloglog pubsub pubsubshard tracking scripting functions quit""".split()
 # These need DEBUG, a replica, or files that Redis saves.
 LEFT_OUT = "-needs:debug -needs:repl -needs:save -needs:pfdebug -large-memory"
 SECONDS_WITHOUT_PROGRESS = 300
@@ -29,39 +30,38 @@ SETTINGS = {**STEADY, "cluster.partitions": 1}
 
 
 def fetch_tests():
-    """Downloads from the machine's APT mirrors, without changing its APT configuration. Only
-    Debian 12 has Redis 7.0, so a later system takes the package from there too."""
+    """Downloads from the machine's Debian mirror, without changing its APT configuration. APT takes
+    the highest version, and the newest one is in unstable or experimental."""
     place = CACHE / "quorate/redis-source"
-    if not list(place.glob("redis-7*/tests")):
-        (place / "lists/partial").mkdir(parents=True, exist_ok=True)
-        (place / "sources").mkdir(exist_ok=True)
-        etc = pathlib.Path("/etc/apt")
-        suite = platform.freedesktop_os_release()["VERSION_CODENAME"]
-        for source in [*etc.glob("sources.list"), *etc.glob("sources.list.d/*")]:
-            text = re.sub(r"^(Types: |)deb\b(?!-)", r"\1deb-src", source.read_text(), flags=re.M)
-            (place / "sources" / source.name).write_text(text.replace(suite, "bookworm"))
-        apt = [
-            "apt-get",
-            "-qq",
-            "-o",
-            "Dir::Etc::sourcelist=/dev/null",
-            "-o",
-            f"Dir::Etc::sourceparts={place}/sources",
-            "-o",
-            f"Dir::State::lists={place}/lists",
-            "-o",
-            f"Dir::Cache={place}",
-        ]
-        subprocess.run([*apt, "update"], cwd=place, check=True)
-        subprocess.run([*apt, "source", "redis"], cwd=place, check=True)
-    return next(place.glob("redis-7*/tests")).parent
+    (place / "lists/partial").mkdir(parents=True, exist_ok=True)
+    suite = platform.freedesktop_os_release()["VERSION_CODENAME"]
+    query = ["apt-get", "indextargets", "--no-release-info", "--format", "$(REPO_URI) $(RELEASE)"]
+    targets = map(str.split, subprocess.check_output(query, text=True).splitlines())
+    mirror = next(uri for uri, release in targets if release == suite)
+    (place / "sources.list").write_text(
+        "".join(
+            f"deb-src [signed-by={KEYRING}] {mirror} {name} main\n"
+            for name in ("unstable", "experimental")
+        )
+    )
+    options = [
+        f"-oDir::Etc::sourcelist={place}/sources.list",
+        "-oDir::Etc::sourceparts=/dev/null",
+        f"-oDir::State::lists={place}/lists",
+        f"-oDir::Cache={place}",
+    ]
+    subprocess.run(["apt-get", "-qq", *options, "update"], check=True)
+    fetch = ["apt-get", "-qq", *options, "source", "redis"]
+    files = subprocess.check_output([*fetch, "--print-uris"], cwd=place / "lists", text=True)
+    source = place / f"redis-{re.search(r' redis_(\S+)\.orig\.', files)[1]}"
+    if not source.exists():
+        subprocess.run(fetch, cwd=place, check=True)
+    return source
 
 
-def known_differences(version):
-    """Returns the names of the tests. In the files, they are indented below their reason."""
-    lines = "".join(
-        (HERE / f"redis_tcl_differences{suffix}.txt").read_text() for suffix in ("", f"_{version}")
-    ).splitlines()
+def known_differences():
+    """Returns the names of the tests. In the file, they are indented below their reason."""
+    lines = (HERE / "redis_tcl_differences.txt").read_text().splitlines()
     return [line.strip() for line in lines if line.startswith("  ")]
 
 
@@ -111,10 +111,11 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("units", nargs="*", metavar="UNIT", help=f"default: {' '.join(UNITS)}")
     parser.add_argument("--all", action="store_true", help="also run the known differences")
-    parser.add_argument("--source", help="take the tests from this source tree of Redis 7.4")
+    parser.add_argument("--source", help="take the tests from this source tree of Redis")
     arguments = parser.parse_args()
     source = arguments.source or fetch_tests()
-    skipped = [] if arguments.all else known_differences("7_4" if arguments.source else "7_0")
+    print(f"the tests of {pathlib.Path(source).name}", flush=True)
+    skipped = [] if arguments.all else known_differences()
     passed = listed = failed = 0
     with (
         tempfile.TemporaryDirectory(dir="/dev/shm") as folder,
