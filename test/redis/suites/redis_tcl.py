@@ -65,6 +65,19 @@ def known_differences():
     return [line.strip() for line in lines if line.startswith("  ")]
 
 
+def runnable_unit(source, unit):
+    """Redis runs most tests of field TTLs only on its own server, so this writes a copy of that unit
+    without the tags that say so, and without its choices of an encoding and a way of expiry."""
+    if unit != "type/hash-field-expire":
+        return unit
+    folder = pathlib.Path(source, "tests/unit")
+    text = (folder / f"{unit}.tcl").read_text()
+    text = text.replace('{tags {"external:skip needs:debug"}}', "{}", 1)
+    text = re.sub(r"r (config set hash-max-listpack-\w+|debug set-active-expire) \d+", "", text)
+    (folder / f"{unit}-external.tcl").write_text(text)
+    return f"{unit}-external"
+
+
 def run_unit(source, unit, port, skipped):
     """Returns the numbers of passed and skipped tests, and a text for each failure."""
     base_port = free_port() + 32  # the suite itself listens 32 below its base port
@@ -89,7 +102,7 @@ def run_unit(source, unit, port, skipped):
                 "--skipfile",
                 skipfile.name,
                 "--single",
-                f"unit/{unit}",
+                f"unit/{runnable_unit(source, unit)}",
                 "--timeout",
                 str(SECONDS_WITHOUT_PROGRESS),
             ],
@@ -128,7 +141,7 @@ def main():
                 node = cluster.leader(1)
             ok, known, failures = run_unit(source, unit, node.resp, skipped)
             print(
-                f"{unit:22}{ok:5} passed {known:4} known differences {len(failures):4} failed",
+                f"{unit:24}{ok:5} passed {known:4} known differences {len(failures):4} failed",
                 flush=True,
             )
             for text in failures:
