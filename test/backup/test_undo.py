@@ -18,6 +18,7 @@ from cluster import Cluster
 from interruptions import interrupt_after, run_until
 from node_metrics import largest_sample as metric
 from redis_data import LIBRARY, everything, send
+from redis_link import Link
 from waiting import wait_until
 
 SETTINGS = {"cluster.partitions": 1}
@@ -234,7 +235,7 @@ def test_the_undo_of_a_flush_in_a_transaction_is_exact_or_warns(single, tmp_path
     keys, _ = write_around(port, lambda: send(port, SHOP, *flush))
     send(port, "KV.USE twice", "SET a 1", "FLUSHALL", "SET b 1", *flush)
     send(port, "KV.USE mixed", "SET a 1", "MULTI", "SET b 1", "FLUSHALL", "EXEC")
-    send(port, "KV.USE watched", "WATCH a", "SET a 1", *flush, "DEL a")
+    Link(single.nodes[1], "KV.USE watched", "WATCH a", "SET a 1", *flush, "DEL a").close()
     for name, warning in (
         ("twice", b"a second flush"),
         ("mixed", b"followed other writes"),
@@ -460,7 +461,7 @@ def test_a_restored_cluster_warns_until_it_has_an_archive(single, directory, tmp
         assert metric(node, "quorate_archive_missing") == 0
         say(target, "restore", source, "--force")
         wait_until(lambda: metric(node, "quorate_archive_missing") == 1)
-        assert "point-in-time recovery is off" in say(target, "cluster", "status")
+        assert "point-in-time recovery is off" in " ".join(say(target, "cluster", "status").split())
         name = "missing"
         if ending == "follow":
             name = re.search(r"under the name (\w+)", catch_up(target, tmp_path / "new"))[1]

@@ -472,12 +472,7 @@ def test_the_production_guide_works_with_systemd_and_haproxy(podman, tmp_path):
             check_archiver_unit(lambda script, host=host: on(host, script), operator)
         check_backup_timer(lambda script: on("balancer", script))
         check_warning_of_the_package(lambda script: on("balancer", script))
-        warnings = on("db1", "journalctl -u quorate -p warning")
-        assert " warn  " in warnings and " info  " not in warnings
-
-        on("db3", "echo 'nonsense = 1' >>/etc/quorate/quorate.conf; systemctl restart quorate")
-        eventually(lambda: on("db3", "systemctl show --value -p ActiveState quorate"), "failed")
-        assert "nonsense" in on("db3", "journalctl -u quorate -p err")
+        check_journal(lambda script: on("db3", script))
         check_purge(lambda script: on("db3", script))
 
 
@@ -548,6 +543,15 @@ def check_backup_timer(machine):
     assert machine(f"ls {folder}") == "quorate-old.qb"
     machine("sed -i '$d' /etc/quorate/backup.env; systemctl start quorate-backup")
     assert re.fullmatch(r"quorate-\d{8}-\d{6}\.qb", machine(f"ls {folder}"))
+
+
+def check_journal(machine):
+    warnings = machine("journalctl -u quorate -p warning")
+    assert " warn  " in warnings and " info  " not in warnings
+    machine("echo 'nonsense = 1' >>/etc/quorate/quorate.conf")
+    machine("! quorate config check /etc/quorate/quorate.conf && systemctl restart quorate")
+    eventually(lambda: machine("systemctl show --value -p ActiveState quorate"), "failed")
+    assert "nonsense" in machine("journalctl -u quorate -p err")
 
 
 def check_purge(machine):

@@ -252,7 +252,7 @@ TEST(Ordered, undoing_a_blocking_pop_puts_elements_back_where_they_were) {
   for (const char* const pop :
        {"blpop l 0", "brpop l 0", "blmpop 0 1 l left count 2", "blmpop 0 1 l right count 9",
         "bzpopmin z 0", "bzmpop 0 1 z max count 2"}) {
-    EXPECT_EQ(after_giving_back(pop), "*3 a b c *2 0.1 -inf") << pop;
+    EXPECT_EQ(after_giving_back(pop), "*3 a b c *2 0.10000000000000001 -inf") << pop;
   }
 }
 

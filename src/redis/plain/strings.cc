@@ -466,9 +466,14 @@ IncrexOptions parse_increx_options(const Call& call) {
       Call::require(position == 0 && ++at < call.size(), kSyntaxError);
       position = at;
     };
-    if (call.is_keyword(at, "byint") || call.is_keyword(at, "byfloat")) {
-      options.is_decimal = call.is_keyword(at, "byfloat");
+    // As in Redis, an invalid increment is reported before the errors of later options.
+    if (call.is_keyword(at, "byint")) {
       read_number(options.increment_at);
+      IntegerArithmetic::parse_argument(call, at, "Increment");
+    } else if (call.is_keyword(at, "byfloat")) {
+      read_number(options.increment_at);
+      DecimalArithmetic::parse_argument(call, at, "Increment");
+      options.is_decimal = true;
     } else if (call.is_keyword(at, "lbound")) {
       read_number(options.lower_bound_at);
     } else if (call.is_keyword(at, "ubound")) {

@@ -66,8 +66,8 @@ def known_differences():
 
 
 def runnable_unit(source, unit):
-    """Redis runs most tests of field TTLs only on its own server, so this writes a copy of that unit
-    without the tags that say so, and without its choices of an encoding and a way of expiry."""
+    """Redis runs most tests of field TTLs only on its own server, so this writes a copy of that
+    unit without the tags that say so, and without its choices of encoding and of lazy expiry."""
     if unit != "type/hash-field-expire":
         return unit
     folder = pathlib.Path(source, "tests/unit")
