@@ -426,14 +426,14 @@ def test_the_production_guide_works_with_systemd_and_haproxy(podman, tmp_path):
 
     with Network(4) as network, inside(network.namespace(4)):
         for number, host in enumerate(hosts, 1):
-            # The sandbox of the unit needs the capability, to create its mount namespace.
+            # The units need SYS_ADMIN for their mount namespaces, and nsenter needs SYS_PTRACE.
             podman(
                 "run",
                 "-d",
                 "--name",
                 host,
                 "--systemd=always",
-                "--cap-add=SYS_ADMIN",
+                "--cap-add=SYS_ADMIN,SYS_PTRACE",
                 *on_network(network, number, hosts),
                 MACHINE,
                 "/lib/systemd/systemd",

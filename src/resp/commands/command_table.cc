@@ -31,7 +31,6 @@ constexpr Alternative kAlternatives[] = {
      "use quorate cluster add-node, remove or rebalance"},
     {",shutdown,", "send SIGTERM to the node"},
     {",swapdb,", "use SELECT, or MOVE for each key"},
-    {",increx,", "use INCRBY and EXPIRE in a MULTI"},
     {",xnack,", "use XCLAIM with IDLE"},
     {",hotkeys,", "use OBJECT FREQ, or Keys > Usage in the web console"},
     {",script debug,", "debug the script on a Redis server"},
