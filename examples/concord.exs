@@ -10,7 +10,8 @@
 # All processes share at most 8 connections for each token. The pool starts with the first call, and
 # needs no place in your supervision tree. After {:error, :timeout}, a write may or may not have been
 # applied; the next call connects to another node. An error that Concord does not have is the
-# server's message, as a string.
+# server's message, as a string. A call with a long timeout also gets {:error, :timeout} after about
+# 5 s, if its node is silent or cut off while another one works.
 defmodule Concord do
   @timeout_ms 5_000
   @key_bytes_max 1024
@@ -207,8 +208,8 @@ end
 
 defmodule Concord.Pool do
   @moduledoc false
-  # Passes each request to a connection of its token. A caller always gets the same connection, so a
-  # node that hangs costs it one timeout, and not one for each connection.
+  # Passes each request to a connection of its token. A caller always gets the same connection. When
+  # one connection leaves a node, the others follow, so a node that hangs costs only one timeout.
   use GenServer
   alias Concord.Connection
 
@@ -225,27 +226,32 @@ defmodule Concord.Pool do
 
   # The pool has no link to its first caller, which may end at any time.
   defp start do
-    case GenServer.start(__MODULE__, %{}, name: __MODULE__) do
+    case GenServer.start(__MODULE__, {%{}, %{}}, name: __MODULE__) do
       {:ok, pool} -> pool
       {:error, {:already_started, pool}} -> pool
     end
   end
 
   @impl true
-  def init(connections), do: {:ok, connections}
+  def init(state), do: {:ok, state}
 
+  # The state has the connections by their keys, and the index of each token's node.
   @impl true
-  def handle_call({key, request}, from, connections) do
+  def handle_call({{token, _} = key, request}, from, {connections, indexes}) do
     connections = Map.put_new_lazy(connections, key, fn -> Connection.start_link(key) end)
-    send(connections[key], {:request, %{request | from: from}})
-    {:noreply, connections}
+    send(connections[key], {:request, %{request | from: from, node_index: Map.get(indexes, token, 0)}})
+    {:noreply, {connections, indexes}}
   end
 
-  # The connection still serves the requests that were sent to it before :stop.
   @impl true
-  def handle_info({:idle, key, connection}, connections) do
+  def handle_info({:moved, token, index}, {connections, indexes}),
+    do: {:noreply, {connections, Map.update(indexes, token, index, &max(&1, index))}}
+
+  # The connection still serves the requests that were sent to it before :stop.
+  def handle_info({:idle, key, connection}, {connections, indexes}) do
     send(connection, :stop)
-    {:noreply, if(connections[key] == connection, do: Map.delete(connections, key), else: connections)}
+    connections = if connections[key] == connection, do: Map.delete(connections, key), else: connections
+    {:noreply, {connections, indexes}}
   end
 end
 
@@ -256,6 +262,7 @@ defmodule Concord.Connection do
   @nodes "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
   @pipeline_requests_max 128
   @login_timeout_ms 2_000
+  @health_check_interval_ms 3_000
   @idle_timeout_ms 60_000
   # With the high watermark, a send never blocks. With linger, a close discards what is unsent.
   @socket_options [:binary, active: false, nodelay: true, high_watermark: 2_000_000_000, linger: {true, 0}]
@@ -263,7 +270,7 @@ defmodule Concord.Connection do
   def request(commands, timeout) do
     deadline = if timeout == :infinity, do: :infinity, else: now() + timeout
     bytes = IO.iodata_to_binary(Enum.map(commands, &encode/1))
-    %{bytes: bytes, count: length(commands), deadline: deadline, from: nil}
+    %{bytes: bytes, count: length(commands), deadline: deadline, from: nil, node_index: 0}
   end
 
   def start_link({token, _} = key) do
@@ -296,6 +303,8 @@ defmodule Concord.Connection do
   # timeout does not fail the other requests. Any number is less than :infinity.
   defp serve(requests, state) do
     deadline = requests |> Enum.map(& &1.deadline) |> Enum.max()
+    index = List.last(requests).node_index
+    state = if index > state.node_index, do: %{close(state) | node_index: index}, else: state
 
     case connect(state, length(nodes()), deadline) do
       {:ok, state} ->
@@ -312,7 +321,7 @@ defmodule Concord.Connection do
   defp reply_to_all([], state, _, has_failed), do: if(has_failed, do: leave_node(state), else: state)
 
   defp reply_to_all([request | others] = requests, state, deadline, has_failed) do
-    case read_result(state.socket, request.count, deadline) do
+    case read_result(state, request.count, {:checked, deadline}) do
       :disconnected ->
         Enum.each(requests, &GenServer.reply(&1.from, {:error, :timeout}))
         leave_node(state)
@@ -354,14 +363,39 @@ defmodule Concord.Connection do
     case :gen_tcp.connect(to_charlist(host), port, @socket_options, time_left(deadline)) do
       {:ok, socket} ->
         :gen_tcp.send(socket, encode(if state.token, do: ["AUTH", state.token], else: ["PING"]))
-        {read_result(socket, 1, deadline), %{state | socket: socket}}
+        state = %{state | socket: socket}
+        {read_result(state, 1, deadline), state}
 
       {:error, _} ->
         {:disconnected, state}
     end
   end
 
-  defp leave_node(state), do: %{close(state) | node_index: state.node_index + 1}
+  # A node that is only slow with a request passes the check. If all nodes are overloaded, none does.
+  defp should_leave_node?(state) do
+    others = 1..(length(nodes()) - 1)//1
+    not healthy?(state, 0) and Enum.any?(others, &healthy?(state, &1))
+  end
+
+  # A node that is cut off from the majority reports the role "replica".
+  defp healthy?(state, offset) do
+    deadline = now() + @login_timeout_ms
+    {login, check} = log_in(%{state | socket: nil, node_index: state.node_index + offset}, deadline)
+
+    hello =
+      with {:ok, _} <- login do
+        :gen_tcp.send(check.socket, encode(["HELLO"]))
+        read_result(check, 1, deadline)
+      end
+
+    close(check)
+    with {:ok, fields} <- hello, do: "replica" not in fields, else: (_ -> false)
+  end
+
+  defp leave_node(state) do
+    send(state.pool, {:moved, state.token, state.node_index + 1})
+    %{close(state) | node_index: state.node_index + 1}
+  end
 
   defp close(state) do
     if state.socket, do: :gen_tcp.close(state.socket)
@@ -378,15 +412,15 @@ defmodule Concord.Connection do
     ["*#{length(words)}\r\n" | strings]
   end
 
-  defp read_result(socket, count, deadline) do
-    replies = for _ <- 1..count, do: read(socket, deadline)
+  defp read_result(state, count, deadline) do
+    replies = for _ <- 1..count, do: read(state, deadline)
     List.keyfind(replies, :error, 0) || {:ok, List.last(replies)}
   catch
     :disconnected -> :disconnected
   end
 
-  defp read(socket, deadline) do
-    <<type, line::binary>> = receive_bytes(socket, :line, 0, deadline)
+  defp read(state, deadline) do
+    <<type, line::binary>> = receive_bytes(state, :line, 0, deadline)
     text = String.trim_trailing(line, "\r\n")
 
     case type do
@@ -394,8 +428,8 @@ defmodule Concord.Connection do
       ?- -> {:error, reason(hd(String.split(text, " ")), text)}
       ?: -> String.to_integer(text)
       _ when text == "-1" -> nil
-      ?* -> for _ <- 1..String.to_integer(text)//1, do: read(socket, deadline)
-      ?$ -> read_bulk(socket, String.to_integer(text), deadline)
+      ?* -> for _ <- 1..String.to_integer(text)//1, do: read(state, deadline)
+      ?$ -> read_bulk(state, String.to_integer(text), deadline)
     end
   end
 
@@ -405,15 +439,28 @@ defmodule Concord.Connection do
   defp reason("WRONGTYPE", _), do: :invalid_stored_format
   defp reason(_, message), do: message
 
-  defp read_bulk(socket, size, deadline),
-    do: binary_part(receive_bytes(socket, :raw, size + 2, deadline), 0, size)
+  defp read_bulk(state, size, deadline),
+    do: binary_part(receive_bytes(state, :raw, size + 2, deadline), 0, size)
 
-  defp receive_bytes(socket, packet, size, deadline) do
-    with :ok <- :inet.setopts(socket, packet: packet),
-         {:ok, bytes} <- :gen_tcp.recv(socket, size, time_left(deadline)) do
+  defp receive_bytes(state, packet, size, deadline) do
+    with :ok <- :inet.setopts(state.socket, packet: packet),
+         {:ok, bytes} <- recv(state, size, deadline) do
       bytes
     else
       {:error, _} -> throw(:disconnected)
     end
   end
+
+  # With {:checked, deadline}, it checks the health of the node while nothing arrives. A check that
+  # would last beyond the deadline is skipped, because it would delay the next requests.
+  defp recv(state, size, {:checked, deadline} = checked) do
+    if time_left(deadline) <= @health_check_interval_ms + @login_timeout_ms do
+      recv(state, size, deadline)
+    else
+      with {:error, :timeout} <- :gen_tcp.recv(state.socket, size, @health_check_interval_ms),
+           do: recv(state, size, if(should_leave_node?(state), do: now(), else: checked))
+    end
+  end
+
+  defp recv(state, size, deadline), do: :gen_tcp.recv(state.socket, size, time_left(deadline))
 end

@@ -244,6 +244,41 @@ TEST(wire_client, the_client_fails_over_from_an_unresponsive_node) {
   }
 }
 
+// The first node drops every call, and reports the role of a node that is cut off, until it is
+// back.
+TEST(wire_client, a_failed_node_gets_no_call_until_it_reaches_the_majority_again) {
+  std::atomic<bool> is_back = false;
+  std::atomic<int> checks = 0;
+  FakeNode first([&](const std::vector<std::string>& words) -> std::string {
+    if (words.front() != "HELLO") {
+      return is_back ? "+first\r\n" : "";
+    }
+    ++checks;
+    return is_back ? "*2\r\n+role\r\n+master\r\n" : "*2\r\n+role\r\n+replica\r\n";
+  });
+  FakeNode second(in_order({"+second\r\n"}));
+  const auto client = Client::connect({.nodes = {first.address(), second.address()},
+                                       .timeout = Duration::seconds(60),
+                                       .read_timeout = Duration::seconds(60)})
+                          .value();
+  EXPECT_EQ(client->read({"GET", "k"}).wait().value().text, "second");
+  while (checks < 2) {
+    ASSERT_TRUE(client->command({"FLUSHALL"}).wait().ok());
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  }
+  is_back = true;
+  while (client->read({"GET", "k"}).wait().value().text != "first") {
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  }
+}
+
+// A node accepts the prefix READ only before a command that reads keys.
+TEST(wire_client, a_read_of_the_slot_map_has_no_consistency_prefix) {
+  FakeNode node(in_order({"+OK\r\n"}));
+  (void)client_of(node)->read({"KV.SLOTS"}, 0).wait();
+  EXPECT_TRUE(node.heard().empty());
+}
+
 TEST(wire_client, an_authentication_failure_is_reported_immediately) {
   FakeNode node(in_order({"-WRONGPASS no\r\n"}));
   const auto client = client_of(node, {.user = "ann", .password = "wrong"});

@@ -31,6 +31,7 @@ constexpr auto kNodeRefreshInterval = std::chrono::minutes(1);
 // connection once the node has not responded for this long.
 constexpr std::chrono::milliseconds kBlockingCallIdleTimeout(7'000);
 constexpr auto kLivenessProbeInterval = std::chrono::seconds(2);
+constexpr auto kHealthCheckInterval = std::chrono::seconds(1);  // for avoided nodes
 constexpr auto kRetryBackoffMin = std::chrono::milliseconds(10);
 constexpr int kRetryBackoffDoublingsMax = 5;
 // A node sends at least one message per second on every watch. If a watch receives nothing for this
@@ -76,6 +77,16 @@ bool is_retryable(const Request& request, const Status& error) {
   return code == Code::kUnavailable || code == Code::kNotLeader || code == Code::kTimeout ||
          code == Code::kUnknownOutcome ||
          (code == Code::kResourceExhausted && request.attempts < kExhaustedRetriesMax);
+}
+
+// Interprets the reply to HELLO, which needs no permission. Unlike PING, it reveals a node that is
+// cut off from the majority, because such a node reports the role "replica". An error that no retry
+// can fix counts as healthy, so that the calls report it.
+bool is_healthy(const ParsedReply& hello) {
+  if (!hello.ok()) {
+    return info_of(hello.status().code()).retry == RetrySafety::kNo;
+  }
+  return !std::ranges::contains(hello->items, std::string_view("replica"), &Reply::text);
 }
 
 // Returns true for errors that suggest that the address belongs to another cluster or program.
@@ -270,19 +281,6 @@ void ClientCore::dispatch_submitted() {
   }
 }
 
-size_t ClientCore::node_for(const Request& request) {
-  connections_.resize(router_.nodes().size());
-  size_t node_index = router_.pick_node(request.slot, request.attempts);
-  // Prefer a node whose connection has not failed recently.
-  for (size_t i = 0; i < connections_.size() && !router_.is_sticky(); ++i) {
-    if (connections_[node_index] == nullptr || connections_[node_index]->backoff_until() <= now()) {
-      break;
-    }
-    node_index = (node_index + 1) % connections_.size();
-  }
-  return node_index;
-}
-
 std::shared_ptr<NodeConnection> ClientCore::connect_to(size_t node,
                                                        const NodeConnection::Settings& settings) {
   const auto& [host, port] = router_.nodes()[node];
@@ -290,7 +288,7 @@ std::shared_ptr<NodeConnection> ClientCore::connect_to(size_t node,
 }
 
 void ClientCore::send(const RequestRef& request) {
-  request->node = node_for(*request);
+  request->node = router_.pick_node(request->slot, request->attempts);
   const bool is_dedicated = request->stream != nullptr || request->block_time.count() != 0;
   if (is_dedicated) {
     send_dedicated(request);
@@ -300,6 +298,7 @@ void ClientCore::send(const RequestRef& request) {
 }
 
 void ClientCore::send_shared(const RequestRef& request) {
+  connections_.resize(router_.nodes().size());
   std::shared_ptr<NodeConnection>& connection = connections_[request->node];
   if (connection == nullptr) {
     connection = connect_to(request->node, settings_);
@@ -362,16 +361,43 @@ void ClientCore::probe(Request& blocking_request) {
   append_command({"PING"}, ping->bytes);
   ping->node = blocking_request.node;
   ping->deadline = now() + kBlockingCallIdleTimeout;
-  // The ping checks that the node on which the call `blocking_request` is blocked is still alive. A
-  // retried ping proves nothing, because it may have gone to a different node.
-  ping->done = [&attempts = ping->attempts,
-                connection = blocking_request.connection](const ParsedReply& reply) {
-    if (reply.ok() && attempts == 0) {
+  // The ping checks that the node on which the call `blocking_request` is blocked is still alive.
+  ping->retry_policy = RetryPolicy::kNever;
+  ping->done = [connection = blocking_request.connection](const ParsedReply& reply) {
+    if (reply.ok()) {
       connection->reset_read_timeout();
     }
   };
   ping->in_flight_position = in_flight_.insert(in_flight_.end(), ping);
   send_shared(ping);
+}
+
+void ClientCore::check_avoided_nodes(Time time) {
+  if (router_.avoided().empty() || time < health_checks_at_) {
+    return;
+  }
+  health_checks_at_ = time + kHealthCheckInterval;
+  for (const size_t node : router_.avoided()) {
+    if (nodes_being_checked_.insert(node).second) {
+      check_health(node);
+    }
+  }
+}
+
+void ClientCore::check_health(size_t node) {
+  const auto check = std::make_shared<Request>();
+  append_command({"HELLO"}, check->bytes);
+  check->node = node;
+  check->retry_policy = RetryPolicy::kNever;
+  check->deadline = Time::max();  // the read timeout of the connection applies
+  check->done = [this, node](const ParsedReply& reply) {
+    nodes_being_checked_.erase(node);
+    if (is_healthy(reply)) {
+      router_.restore(node);
+    }
+  };
+  check->in_flight_position = in_flight_.insert(in_flight_.end(), check);
+  send_shared(check);
 }
 
 void ClientCore::resume(const RequestRef& request) {
@@ -405,6 +431,9 @@ void ClientCore::flush() {
 void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
   if (!request->done) {
     return;  // the call has already timed out
+  }
+  if (request->retry_policy == RetryPolicy::kNever) {
+    return complete_request(request, std::move(reply));
   }
   if (reply.ok() && request->stream != nullptr) {
     // A stream that delivers events is healthy, so its backoff and deadline are reset.
@@ -445,12 +474,22 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
 
 void ClientCore::on_connection_lost(NodeConnection&, std::vector<RequestRef> requests,
                                     const Status& status, bool is_permanent) {
+  // A connection without requests may have been closed because it was idle.
+  if (!requests.empty() && !is_permanent && router_.nodes().size() > 1) {
+    router_.avoid(requests.front()->node);
+  }
+  bool had_only_checks = !requests.empty();
   for (const RequestRef& request : requests) {
-    router_.fail_over_from(request->node);
+    const bool is_check = request->retry_policy == RetryPolicy::kNever;
+    if (!is_check) {
+      had_only_checks = false;
+      router_.fail_over_from(request->node);
+    }
     if (!request->done) {
       continue;
     }
-    if (is_permanent && !request->may_have_executed && !router_.is_fallback(request->node)) {
+    if (is_check ||
+        (is_permanent && !request->may_have_executed && !router_.is_fallback(request->node))) {
       complete_request(request, status);
     } else if (request->may_have_executed && request->retry_policy == RetryPolicy::kIfNotApplied) {
       complete_request(request, Status(Code::kUnknownOutcome, status.message()));
@@ -460,7 +499,7 @@ void ClientCore::on_connection_lost(NodeConnection&, std::vector<RequestRef> req
     }
   }
   // A lost connection suggests a failover, so the slot map is refreshed at the next periodic check.
-  if (!router_.is_sticky()) {
+  if (!router_.is_sticky() && !had_only_checks) {
     slots_refresh_at_ = Time();
   }
 }
@@ -542,8 +581,9 @@ void ClientCore::sweep() {
       request_slot_map({"KV.SLOTS", "QUEUES"}, kFirstQueueSlot);
     }
   }
+  check_avoided_nodes(time);
   flush();
-  is_idle_ = in_flight_.empty();
+  is_idle_ = in_flight_.size() == nodes_being_checked_.size();
   timer_.expires_after(is_idle_ ? kIdleSweepInterval : kSweepInterval);
   timer_.async_wait([this](const boost::system::error_code& error) {
     if (!error) {

@@ -3,8 +3,8 @@
 //
 // Calls are queued under a lock, which is held only for the push. The thread takes all queued
 // calls, passes each to the connection of its node, and then flushes each connection once. A failed
-// attempt is retried at another node with exponential backoff. A periodic sweep ends the calls that
-// have timed out.
+// attempt is retried at another node with exponential backoff. A node whose connection has failed
+// is avoided until it passes a health check. A periodic sweep ends the calls that have timed out.
 #pragma once
 
 #include <boost/asio/executor_work_guard.hpp>
@@ -17,6 +17,7 @@
 #include <map>
 #include <memory>
 #include <mutex>
+#include <set>
 #include <string>
 #include <string_view>
 #include <thread>
@@ -73,7 +74,6 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   // Ends a call that has no response. The error has the code `code`, unless the call is a write
   // that may have been executed.
   void abandon_request(const RequestRef& request, Code code, std::string message);
-  [[nodiscard]] size_t node_for(const Request& request);
   [[nodiscard]] std::shared_ptr<NodeConnection> connect_to(
       size_t node, const NodeConnection::Settings& settings);
   void send_shared(const RequestRef& request);
@@ -86,6 +86,8 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   void flush();
   void sweep();
   void probe(Request& blocking_request);
+  void check_avoided_nodes(Time time);
+  void check_health(size_t node);
   void request_slot_map(const std::vector<std::string_view>& command, int first_slot);
 
   const ClientOptions options_;
@@ -104,6 +106,8 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   std::vector<RequestRef> backing_off_;  // requests that wait for their backoff
   bool is_idle_ = true;                  // no call was in progress at the last sweep
   Time slots_refresh_at_;
+  Time health_checks_at_;
+  std::set<size_t> nodes_being_checked_;
   int slot_map_requests_ = 0;  // the number of KV.SLOTS requests in progress
 
   std::mutex mutex_;
@@ -204,8 +208,8 @@ Pending<T> send_read_to_slot(ClientCore& core, const Words& words, int slot,
   }
   const RequestWithResult<T> call(decode, options.timeout.value_or(core.timeout()));
   const std::string bound = std::to_string(options.bound.millis());
-  const bool reads_keys =
-      words.front() == "GET" || words.front() == "PTTL" || words.front().starts_with("KV.");
+  const bool reads_keys = words.front() == "GET" || words.front() == "PTTL" ||
+                          (words.front().starts_with("KV.") && words.front() != "KV.SLOTS");
   Words full_command;
   switch (options.consistency) {
     // Ask for a linearizable read explicitly. Otherwise a node that is configured with

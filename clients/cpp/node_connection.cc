@@ -17,7 +17,6 @@ using asio::ip::tcp;
 constexpr size_t kReadBytes = 64u << 10;
 // Commands are batched into one socket write until the batch reaches this size.
 constexpr size_t kWriteBytesMax = 1u << 20;
-constexpr auto kReconnectDelay = std::chrono::milliseconds(100);
 
 // Appends the request's command to `out`. A retried write also gets "AGE ms", the time since its
 // first attempt. The cluster remembers idempotency keys only for a limited time, so it rejects a
@@ -273,7 +272,6 @@ void NodeConnection::reset_connection() {
 
 void NodeConnection::fail(const std::string& problem, Code code) {
   reset_connection();
-  backoff_until_ = now() + kReconnectDelay;
   std::vector<RequestRef> lost;
   for (std::deque<RequestRef>* const queue : {&awaiting_reply_, &unsent_}) {
     for (RequestRef& request : *queue) {

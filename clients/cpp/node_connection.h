@@ -4,8 +4,7 @@
 //
 // A link connects when it has something to send. If the connection breaks, or a reply is
 // outstanding for too long, the link returns all its requests to its owner. The link can be used
-// again at once, but the owner should prefer other nodes during a backoff period, which ends at
-// backoff_until().
+// again immediately.
 #pragma once
 
 #include <boost/asio/io_context.hpp>
@@ -50,6 +49,7 @@ struct Request {
   enum class RetryPolicy : uint8_t {
     kIdempotent,    // safe to retry: a read, or a write with an idempotency key
     kIfNotApplied,  // retry only if the last attempt is known to have had no effect
+    kNever,         // a health check, which only its own node can respond to
   };
 
   std::string bytes;
@@ -130,7 +130,6 @@ class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
   // Restarts the read timeout. Called when a reply on another connection shows that the same node
   // is alive.
   void reset_read_timeout();
-  [[nodiscard]] Time backoff_until() const { return backoff_until_; }
 
  private:
   enum class State : uint8_t { kIdle, kConnecting, kHandshaking, kOpen };
@@ -192,7 +191,6 @@ class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
   // The current read timeout: the connection is dropped if the node sends nothing for this long.
   // Each request can lower it (Request::read_timeout), until the connection is idle again.
   std::chrono::nanoseconds read_timeout_{};
-  Time backoff_until_;
 };
 
 }  // namespace quorate::wire

@@ -64,32 +64,50 @@ bool Router::update_slots(const Reply& slots, int first_slot) {
 
 size_t Router::pick_node(int slot, int attempts) {
   if (is_sticky_) {
+    while (!is_usable(sticky_node_)) {
+      sticky_node_ = next_sticky_node();
+    }
     return sticky_node_;
   }
   if (attempts == 0 && leaders_.empty()) {
-    return 0;  // the first calls stay in order, behind the requests for the slot maps
+    // The first calls stay in order, behind the requests for the slot maps.
+    size_t first = 0;
+    while (!is_usable(first)) {
+      ++first;
+    }
+    return first;
   }
   if (slot >= 0 && attempts == 0) {
     const uint16_t leader = leaders_[static_cast<size_t>(slot)];
-    if (leader < nodes_.size()) {
+    if (leader < nodes_.size() && is_usable(leader)) {
       return leader;
     }
+  }
+  while (!is_usable(round_robin_counter_ % nodes_.size())) {
+    ++round_robin_counter_;
   }
   return round_robin_counter_++ % nodes_.size();
 }
 
 void Router::fail_over_from(size_t node) {
   if (is_sticky_ && node == sticky_node_) {
-    const size_t discovered_count = nodes_.size() - seed_count_;
-    const bool is_last_seed = sticky_node_ + 1 == seed_count_;
-    if (sticky_node_ + 1 < seed_count_) {
-      ++sticky_node_;
-    } else if (is_last_seed && discovered_count != 0) {
-      sticky_node_ = seed_count_ + round_robin_counter_++ % discovered_count;
-    } else {
-      sticky_node_ = 0;
-    }
+    sticky_node_ = next_sticky_node();
   }
+}
+
+bool Router::is_usable(size_t node) const {
+  return !avoided_.contains(node) || avoided_.size() == nodes_.size();
+}
+
+size_t Router::next_sticky_node() {
+  const size_t discovered_count = nodes_.size() - seed_count_;
+  if (sticky_node_ + 1 < seed_count_) {
+    return sticky_node_ + 1;
+  }
+  if (sticky_node_ + 1 == seed_count_ && discovered_count != 0) {
+    return seed_count_ + round_robin_counter_++ % discovered_count;
+  }
+  return 0;
 }
 
 }  // namespace quorate::wire

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Router: chooses the node for each attempt of a call, from the leaders that KV.SLOTS reports.
-// It uses no socket and no clock.
+// Router: chooses the node for each attempt of a call, from the leaders that KV.SLOTS reports
+// and the nodes that have failed. It uses no socket and no clock.
 #pragma once
 
 #include <cstdint>
 #include <optional>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
@@ -35,13 +36,17 @@ class Router {
   // is malformed. `first_slot` is 0 or kFirstQueueSlot.
   bool update_slots(const Reply& slots, int first_slot = 0);
   // Returns the node for an attempt: the leader of the hash slot for the first attempt, and the
-  // next node in round-robin order for a retry.
+  // next node in round-robin order for a retry. It is an avoided node only if all are avoided.
   [[nodiscard]] size_t pick_node(int slot, int attempts);
   // Reports that a request to `node` has failed. A sticky router (is_sticky()) that was using this
   // node switches to the next one. The order is: all configured nodes, one node learned from
   // KV.SLOTS, and then the configured nodes again. Configured nodes are preferred because a learned
   // address may be unreachable from this machine.
   void fail_over_from(size_t node);
+  // avoid() keeps calls away from a node that has failed, until restore().
+  void avoid(size_t node) { avoided_.insert(node); }
+  void restore(size_t node) { avoided_.erase(node); }
+  [[nodiscard]] const std::set<size_t>& avoided() const { return avoided_; }
   [[nodiscard]] bool is_sticky() const { return is_sticky_; }
   // Returns true if `node` is only a fallback for when the configured nodes have failed. This
   // applies to discovered nodes, in a router that sends all calls to one node (is_sticky()).
@@ -49,6 +54,8 @@ class Router {
 
  private:
   [[nodiscard]] size_t index_of(const Address& node);
+  [[nodiscard]] bool is_usable(size_t node) const;
+  [[nodiscard]] size_t next_sticky_node();
 
   std::vector<Address> nodes_;
   const size_t seed_count_;  // the number of configured nodes, which come first
@@ -57,6 +64,7 @@ class Router {
   // The leader's node number by hash slot; empty until update_slots().
   std::vector<uint16_t> leaders_;
   size_t round_robin_counter_ = 0;
+  std::set<size_t> avoided_;
 };
 
 }  // namespace quorate::wire

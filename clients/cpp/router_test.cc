@@ -78,6 +78,24 @@ TEST(wire_router, failover_retries_all_seed_nodes_before_each_discovered_node) {
   EXPECT_EQ(visited, (std::vector<size_t>{0, 1, 2, 0, 1, 3, 0}));
 }
 
+TEST(wire_router, an_avoided_node_gets_no_call_unless_all_nodes_are_avoided) {
+  for (const bool is_sticky : {false, true}) {
+    Router router(kSeeds, is_sticky);
+    router.avoid(0);
+    EXPECT_EQ(router.pick_node(5, 0), 1u);
+    ASSERT_TRUE(router.update_slots(array({range(0, 16383, "a", 1)})));
+    for (int attempts = 0; attempts < 3; ++attempts) {
+      EXPECT_EQ(router.pick_node(5, attempts), 1u);
+      EXPECT_EQ(router.pick_node(-1, attempts), 1u);
+      router.fail_over_from(1);
+    }
+    router.avoid(1);
+    EXPECT_EQ(router.pick_node(5, 0), 0u);
+    router.restore(1);
+    EXPECT_EQ(router.pick_node(5, 0), 1u);
+  }
+}
+
 TEST(wire_router, the_first_seed_is_used_while_the_slot_map_is_unknown) {
   Router router(kSeeds);
   EXPECT_EQ(router.pick_node(-1, 0), 0u);

@@ -23,25 +23,29 @@ template <verb::DeclaredVerb V>
   return client::decode_response<client::AnswerOf<V>>(body_of(V::kVerb, reply));
 }
 
-// A command or query that has been sent, and whose result is pending. Like
-// Client::command(), it is retried only if it is known not to have been executed.
+// A command or query that has been sent, and whose result is pending. A query is retried like any
+// read. Like Client::command(), a command is retried only if it is known not to have been executed.
 template <verb::DeclaredVerb V>
 class PendingCall {
  public:
   // `wait` is how long the node may block if it has nothing to return.
   PendingCall(Client& client, std::string_view service, const V& verb, Duration wait = {})
-      : reply_(client.command(with_wait(
-            client::to_redis_command(service, V::kVerb, client::RequestFields(verb)), wait))) {}
+      : reply_(send(client,
+                    client::to_redis_command(service, V::kVerb, client::RequestFields(verb)),
+                    wait)) {}
 
   [[nodiscard]] bool ready() const { return reply_.ready(); }
   [[nodiscard]] client::ResponseOrError<V> wait() { return decode_response<V>(reply_.wait()); }
 
  private:
-  static std::vector<std::string> with_wait(std::vector<std::string> words, Duration wait) {
+  static Pending<Reply> send(Client& client, std::vector<std::string> words, Duration wait) {
     if (wait != Duration()) {
       words.insert(words.end(), {"WAIT", std::to_string(wait.millis())});
     }
-    return words;
+    if (V::kVerb.http.starts_with("GET")) {
+      return client.read(words, /*key_index=*/0);
+    }
+    return client.command(words);
   }
 
   Pending<Reply> reply_;

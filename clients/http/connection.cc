@@ -91,7 +91,11 @@ bool is_certificate_rejection(const Error& error) {
          alert == SSL_AD_ACCESS_DENIED || alert == SSL_AD_CERTIFICATE_REQUIRED;
 }
 
-// How often a blocking call checks whether it should be cancelled.
+bool is_timeout(const Error& error) {
+  return error == asio::error::timed_out || error == beast::error::timeout;
+}
+
+// How often a waiting attempt checks whether it should be aborted.
 constexpr std::chrono::milliseconds kCancelCheckInterval(100);
 // The connect timeout of a call that may block for long (HttpRequest::is_blocking).
 constexpr std::chrono::seconds kConnectTimeout(5);
@@ -133,6 +137,7 @@ class SocketConnection : public Connection {
       if (const Error error =
               open(request.is_blocking ? std::min(deadline, connect_deadline) : deadline)) {
         const bool is_tls = error.category() == asio::error::get_ssl_category();
+        outcome.has_timed_out = is_timeout(error);
         outcome.permanent_error = is_tls ? Code::kUnauthenticated : Code::kOk;
         if (is_tls) {
           outcome.error_message = str_format("TLS: {}{}", error.message(), tls_failure_reason());
@@ -151,30 +156,22 @@ class SocketConnection : public Connection {
   }
 
  protected:
-  // Starts an asynchronous operation, and runs the event loop until the operation completes.
+  // Starts an asynchronous operation, and runs the event loop until the operation completes, or
+  // until the function given to set_keep_waiting() returns false.
   template <class Start>
   Error wait(Start start) {
     Error result = asio::error::would_block;
     start(SaveErrorHandler{&result});
     loop_.restart();
-    loop_.run();
-    return result;
-  }
-  // Like wait(), but periodically calls the function given to set_keep_waiting(), and aborts the
-  // operation if that function returns false.
-  template <class Start>
-  Error wait_cancellable(Start start) {
-    Error result = asio::error::would_block;
-    start(SaveErrorHandler{&result});
-    loop_.restart();
     while (loop_.run_for(kCancelCheckInterval), result == asio::error::would_block) {
-      if (!keep_waiting_()) {
-        beast::get_lowest_layer(stream_).cancel();
-        loop_.run();
-        if (result) {
-          return Error(asio::error::timed_out);
+      if (keep_waiting_ && !keep_waiting_()) {
+        loop_.poll();  // the operation may have completed during that call
+        if (result != asio::error::would_block) {
+          return result;
         }
-        return result;
+        beast::get_lowest_layer(stream_).close();
+        loop_.run();
+        return asio::error::timed_out;
       }
     }
     return result;
@@ -224,7 +221,7 @@ class SocketConnection : public Connection {
     // Read the response even after a failed write. The server may have rejected a large body, and
     // responded before it was sent completely.
     const Error read_error =
-        on_chunk == nullptr ? read_all(parser, http_request) : read_chunks(parser, *on_chunk);
+        on_chunk == nullptr ? read_all(parser) : read_chunks(parser, *on_chunk);
     if (read_error) {
       if (!error || is_certificate_rejection(read_error)) {
         error = read_error;
@@ -243,7 +240,7 @@ class SocketConnection : public Connection {
         outcome.error_message = "this port is for Redis clients, not for HTTP";
         return;
       }
-      outcome.wait_aborted = http_request.is_blocking && read_error == asio::error::timed_out;
+      outcome.has_timed_out = is_timeout(error) || is_timeout(read_error);
       outcome.error_message = "the connection was lost: " + error.message();
       return;
     }
@@ -266,15 +263,10 @@ class SocketConnection : public Connection {
     http::async_read_some(stream_, buffer_, parser, done);
   }
 
-  Error read_all(Parser& parser, const HttpRequest& request) {
-    const auto read = [&](SaveErrorHandler done) { read_some(parser, done); };
+  Error read_all(Parser& parser) {
     Error error;
     while (!error && !parser.is_done()) {
-      if (request.is_blocking && keep_waiting_) {
-        error = wait_cancellable(read);
-      } else {
-        error = wait(read);
-      }
+      error = wait([&](SaveErrorHandler done) { read_some(parser, done); });
     }
     return error;
   }

@@ -20,10 +20,9 @@ struct SendOutcome {
   // An error code if every request to this address would fail, for example because of a wrong
   // certificate. Otherwise kOk.
   Code permanent_error = Code::kOk;
-  // True if a blocking call (HttpRequest::is_blocking) timed out or was aborted, for example
-  // because the node did not respond to the health checks that the client sends while it waits. The
-  // client then does not reconnect to resend the call to that node.
-  bool wait_aborted = false;
+  // True if the attempt timed out or was aborted (Connection::set_keep_waiting()). The client then
+  // does not reconnect to resend the call to that node.
+  bool has_timed_out = false;
   HttpResponse response;
 };
 
@@ -34,8 +33,8 @@ class Connection {
   // a successful response as it arrives, and the timeout applies to each read.
   [[nodiscard]] virtual SendOutcome attempt(const HttpRequest& request, Duration timeout,
                                             const OnChunk* on_chunk = nullptr) = 0;
-  // Sets a callback that runs periodically during a blocking call (HttpRequest::is_blocking). If
-  // the callback returns false, the attempt is aborted.
+  // Sets a callback that runs periodically while an attempt waits for the node. If the callback
+  // returns false, the attempt is aborted. It may be empty.
   void set_keep_waiting(std::function<bool()> keep_waiting) {
     keep_waiting_ = std::move(keep_waiting);
   }

@@ -12,11 +12,24 @@
 #include "base/format.h"
 #include "base/parse.h"
 #include "base/prng.h"
+#include "clients/http/avoided_nodes.h"
 #include "clients/http/connection.h"
 #include "clients/http/lease_clock.h"
 #include "clients/http/node_discovery.h"
 
 namespace quorate::client {
+
+// A paused node, or a host without power, leaves its connections open. So an attempt that gets no
+// response checks the health of its node. It is aborted if that node fails a check which another
+// node passes. A node that is only slow with this request passes, and if all nodes are overloaded,
+// no other node does.
+struct HealthCheckPolicy {
+  Duration interval;  // before the first check, and between checks
+  int failures_max;   // consecutive failed checks, after which the client asks another node
+  // The attempt has no short timeout, so it also ends after kSilentChecksMax.
+  bool is_long_running;
+};
+
 namespace {
 
 namespace json = boost::json;
@@ -26,14 +39,22 @@ constexpr Duration kRetryBackoffMax = Duration::millis(500);
 // Between attempts, the client sleeps in slices of this length, and checks for cancellation
 // (HttpRequest::is_cancelled) after each.
 constexpr Duration kBackoffSleepSlice = Duration::millis(50);
-// During a blocking call, the client checks at this interval that the node is still alive.
-constexpr Duration kLivenessProbeInterval = Duration::seconds(2);
-// The timeout of one liveness check (probe) during a blocking call. The client abandons the node
-// after kFailedProbesMax consecutive timeouts.
-constexpr Duration kProbeTimeout = Duration::seconds(1);
-constexpr int kFailedProbesMax = 3;
+constexpr Duration kHealthCheckTimeout = Duration::seconds(1);
+// A blocking call or a stream leaves a node that has not responded to this many health checks.
+constexpr int kSilentChecksMax = 3;
 constexpr std::string_view kTimeoutHeader = "Quorate-Timeout";
 constexpr std::string_view kClusterIdHeader = "Quorate-Cluster";
+
+enum class NodeHealth : uint8_t {
+  kReady,
+  kUnready,  // it cannot serve, for example because it is cut off from the other nodes
+  kSilent,
+  kUnknown,  // any other response, such as that of a draining node
+};
+
+constexpr Duration kCallCheckInterval = Duration::millis(500);
+constexpr Duration kWaitCheckInterval = Duration::seconds(2);
+constexpr HealthCheckPolicy kStreamCheckPolicy = {kWaitCheckInterval, 1, true};
 
 Instant now() {
   return Instant::from_nanos(std::chrono::steady_clock::now().time_since_epoch().count());
@@ -87,11 +108,26 @@ bool is_read_only_request(const HttpRequest& request) {
   return request.is_read_only || request.method == "GET" || request.method == "HEAD";
 }
 
+bool has_header(const HttpRequest& request, std::string_view name) {
+  return std::ranges::any_of(request.headers, [name](const auto& header) {
+    return equals_ignoring_case(header.first, name);
+  });
+}
+
 bool has_timeout_header(const HttpRequest& request) {
   return request.is_blocking || request.target.contains("timeout=") ||
-         std::ranges::any_of(request.headers, [](const auto& header) {
-           return equals_ignoring_case(header.first, kTimeoutHeader);
-         });
+         has_header(request, kTimeoutHeader);
+}
+
+// One failed check is enough only if the caller cannot notice a retry. Other calls could get an
+// unknown outcome, or lose their place among the waiters of a lock.
+HealthCheckPolicy check_policy_of(const HttpRequest& request) {
+  const bool is_deduplicated = !request.is_blocking && has_header(request, "Idempotency-Key");
+  const bool is_retry_harmless =
+      request.idempotent && (is_read_only_request(request) || is_deduplicated);
+  return {.interval = request.is_blocking ? kWaitCheckInterval : kCallCheckInterval,
+          .failures_max = is_retry_harmless ? 1 : kSilentChecksMax,
+          .is_long_running = request.is_blocking};
 }
 
 void set_header(std::string_view name, std::string value, HttpRequest& request) {
@@ -160,14 +196,20 @@ struct HttpClient::State {
   explicit State(Options client_options)
       : options(std::move(client_options)), prng(random_bits()) {}
 
+  void begin_call() {
+    next_backoff = kInitialRetryBackoff;
+    was_wait_interrupted = false;
+    leave_avoided_node();
+  }
+
   SendOutcome attempt(const HttpRequest& request, Duration timeout) {
     if (!connection || node != connected_to) {
       connection = make_connection(options, node);
       connected_to = node;
     }
-    probed_at = now();
+    begin_health_checks(check_policy_of(request));
     const auto keep_waiting = [this, &request] {
-      return !is_cancelled(request) && should_keep_waiting();
+      return !(request.is_blocking && is_cancelled(request)) && should_keep_waiting();
     };
     connection->set_keep_waiting(keep_waiting);
     const bool reused = connection->is_reusable();
@@ -179,7 +221,7 @@ struct HttpClient::State {
     if (lost) {
       connection.reset();
     }
-    if (lost && reused && request.idempotent && !outcome.wait_aborted) {
+    if (lost && reused && request.idempotent && !outcome.has_timed_out) {
       connection = make_connection(options, node);
       connection->set_keep_waiting(keep_waiting);
       const SendProgress before = outcome.progress;
@@ -187,12 +229,15 @@ struct HttpClient::State {
       // The request on the old connection may have taken effect, even if this retry cannot connect.
       outcome.progress = std::max(outcome.progress, before);
     }
-    probe_connection.reset();
+    check_connection.reset();
     if (connection && !connection->is_reusable()) {
       connection.reset();
     }
     record_cluster_id(outcome);
-    if (outcome.progress == SendProgress::kAnswered && outcome.response.status < 400) {
+    if (outcome.progress != SendProgress::kAnswered && !is_cancelled(request)) {
+      avoided_nodes().add(node);
+    } else if (outcome.progress == SendProgress::kAnswered && outcome.response.status < 400) {
+      avoided_nodes().remove(node);
       discover_nodes();
     }
     return outcome;
@@ -204,6 +249,12 @@ struct HttpClient::State {
     }
     return options.discovery->cluster_pin;
   }
+  AvoidedNodes& avoided_nodes() {
+    if (options.discovery == nullptr) {
+      return default_avoided_nodes;
+    }
+    return options.discovery->avoided_nodes;
+  }
   void set_cluster_header(HttpRequest& request) {
     set_header(kClusterIdHeader, cluster_pin().expected_id(), request);
   }
@@ -211,26 +262,110 @@ struct HttpClient::State {
     cluster_pin().record(options, node, outcome.response.header(kClusterIdHeader).value_or(""));
   }
 
-  // Returns false if the node of a waiting call seems to be dead. A suspended node, or a machine
-  // that failed suddenly, leaves its connections open, so this probes the node on a second
-  // connection.
+  void begin_health_checks(const HealthCheckPolicy& policy) {
+    check_policy = policy;
+    check_at = now() + policy.interval;
+    check_connection.reset();
+    failed_checks = silent_checks = 0;
+    replacement.reset();
+  }
+
+  // Returns false if the attempt should leave its node; see HealthCheckPolicy.
   bool should_keep_waiting() {
-    if (now() - probed_at < kLivenessProbeInterval) {
+    const bool has_alternatives = options.nodes.size() > 1;
+    if (now() < check_at || !(has_alternatives || check_policy.is_long_running)) {
       return true;
     }
-    if (probe_connection == nullptr) {
-      probe_connection = make_connection(options, node);
-      failed_probes = 0;
+    if (check_connection == nullptr || !check_connection->is_reusable()) {
+      check_connection = make_connection(options, node);
     }
-    if (probe_connection->attempt({.target = "/healthz"}, kProbeTimeout).progress ==
-        SendProgress::kAnswered) {
-      failed_probes = 0;
+    const NodeHealth health = check_health(*check_connection, kHealthCheckTimeout);
+    const bool has_failed = health == NodeHealth::kSilent || health == NodeHealth::kUnready;
+    failed_checks = has_failed ? failed_checks + 1 : 0;
+    silent_checks = health == NodeHealth::kSilent ? silent_checks + 1 : 0;
+    replacement.reset();
+    if (has_alternatives && failed_checks >= check_policy.failures_max) {
+      find_replacement(static_cast<size_t>(failed_checks - check_policy.failures_max));
+    } else if (!has_failed && check_policy.is_long_running) {
       discover_nodes();  // the call may wait for long, so keep the list of nodes current
-    } else if (++failed_probes == kFailedProbesMax) {
+    }
+    check_at = now() + check_policy.interval;
+    return !replacement.has_value() &&
+           !(check_policy.is_long_running && silent_checks >= kSilentChecksMax);
+  }
+
+  NodeHealth check_health(Connection& to_node, Duration timeout) {
+    HttpRequest request = {.target = "/readyz"};
+    set_cluster_header(request);
+    const SendOutcome outcome = to_node.attempt(request, timeout);
+    if (outcome.progress != SendProgress::kAnswered) {
+      return NodeHealth::kSilent;
+    }
+    if (outcome.response.status == 200) {
+      return NodeHealth::kReady;
+    }
+    return outcome.response.status == 503 ? NodeHealth::kUnready : NodeHealth::kUnknown;
+  }
+
+  // Checks a configured node, and stops avoiding it if it is ready.
+  bool is_ready(size_t index, Duration timeout) {
+    const std::string& address = options.nodes[index];
+    if (check_health(*make_connection(options, address), timeout) != NodeHealth::kReady) {
       return false;
     }
-    probed_at = now();
+    avoided_nodes().remove(address);
     return true;
+  }
+
+  // Sets `replacement` if another node is ready. Each `round` checks only one, because the response
+  // of the attempt is not read meanwhile.
+  void find_replacement(size_t round) {
+    std::vector<size_t> others = nodes_by_preference();
+    std::erase_if(others, [this](size_t index) { return options.nodes[index] == node; });
+    if (!others.empty() && is_ready(others[round % others.size()], kHealthCheckTimeout)) {
+      replacement = others[round % others.size()];
+    }
+  }
+
+  // Returns the indexes of the configured nodes. They begin after the current one, and the avoided
+  // nodes come last.
+  std::vector<size_t> nodes_by_preference() {
+    std::vector<size_t> preferred;
+    std::vector<size_t> avoided;
+    for (size_t step = 1; step <= options.nodes.size(); ++step) {
+      const size_t index = (node_index + step) % options.nodes.size();
+      (avoided_nodes().contains(options.nodes[index]) ? avoided : preferred).push_back(index);
+    }
+    preferred.append_range(avoided);
+    return preferred;
+  }
+
+  void use_node(size_t index) {
+    node_index = index;
+    node = options.nodes[index];
+  }
+
+  // The node may have failed in an earlier call, or for another client of this program.
+  void leave_avoided_node() {
+    if (options.nodes.size() > 1 && avoided_nodes().contains(node)) {
+      const size_t index = nodes_by_preference().front();
+      if (!avoided_nodes().contains(options.nodes[index])) {
+        use_node(index);
+      }
+    }
+  }
+
+  // Checks whether one of the avoided nodes is back. That may take long, so it is only for calls
+  // that the other nodes do not serve.
+  void check_avoided_node(Instant deadline) {
+    const Duration timeout =
+        std::min({kHealthCheckTimeout, options.attempt_timeout, (deadline - now()) / 4});
+    for (size_t index = 0; index < options.nodes.size() && timeout > Duration(); ++index) {
+      if (options.nodes[index] != node && avoided_nodes().claim_check(options.nodes[index])) {
+        is_ready(index, timeout);
+        return;
+      }
+    }
   }
 
   // Returns true if the client may connect to addresses that it learned from the cluster. In the
@@ -251,12 +386,15 @@ struct HttpClient::State {
       unresponsive_nodes = response == nullptr ? unresponsive_nodes + 1 : 0;
     }
     const auto hint = response != nullptr ? response->header("Quorate-Leader") : std::nullopt;
-    if (hint && !hint->empty() && *hint != node && may_use_discovered_nodes()) {
+    if (hint && !hint->empty() && *hint != node && may_use_discovered_nodes() &&
+        !avoided_nodes().contains(std::string(*hint))) {
       node = std::string(*hint);
       return;
     }
-    node_index = (node_index + 1) % options.nodes.size();
-    node = options.nodes[node_index];
+    if (replacement.has_value()) {
+      return use_node(*replacement);
+    }
+    use_node(nodes_by_preference().front());
     if (options.discovery != nullptr && unresponsive_nodes >= options.nodes.size() &&
         may_use_discovered_nodes()) {
       const std::string discovered_node = options.discovery->probe_next_node(options);
@@ -264,6 +402,13 @@ struct HttpClient::State {
         node = discovered_node;
       }
     }
+  }
+
+  void prepare_retry(const SendOutcome& outcome, int attempts, Instant deadline) {
+    if (attempts > 1 && !replacement.has_value()) {
+      check_avoided_node(deadline);
+    }
+    switch_node(outcome.progress == SendProgress::kAnswered ? &outcome.response : nullptr);
   }
 
   // Sleeps for the backoff with jitter, so that clients do not retry in lockstep. Returns true if
@@ -289,16 +434,22 @@ struct HttpClient::State {
   const Options options;
   Prng prng;
   ClusterIdPin default_cluster_pin;
+  AvoidedNodes default_avoided_nodes;
   size_t node_index = 0;          // in options.nodes
   size_t unresponsive_nodes = 0;  // consecutive nodes of options.nodes that did not respond
   std::string node;
   std::string connected_to;
   std::unique_ptr<Connection> connection;
-  std::unique_ptr<Connection> probe_connection;  // to the node of a waiting call
-  bool was_wait_interrupted = false;             // see HttpClient::was_wait_interrupted()
-  int failed_probes = 0;                         // consecutive probes without a response
-  Instant probed_at;
+  bool was_wait_interrupted = false;  // see HttpClient::was_wait_interrupted()
   Duration next_backoff = kInitialRetryBackoff;
+
+  // ---- the health checks of the current attempt
+  HealthCheckPolicy check_policy = {};
+  Instant check_at;
+  std::unique_ptr<Connection> check_connection;
+  int failed_checks = 0;              // consecutive checks that found the node silent or unready
+  int silent_checks = 0;              // consecutive checks without a response
+  std::optional<size_t> replacement;  // a node of options.nodes that has passed a check instead
 };
 
 HttpClient::HttpClient(Options options) : state_(std::make_unique<State>(std::move(options))) {
@@ -316,14 +467,13 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
     return Status(Code::kInvalidArgument, "no node is given");
   }
   const Instant deadline = now() + state_->options.timeout;
-  state_->next_backoff = kInitialRetryBackoff;
+  state_->begin_call();
   Status last_error;
   const Instant started_at = now();
   HttpRequest attempt_request = request;  // the call with the headers of this attempt
   bool maybe_applied = false;             // an attempt of this write may have taken effect
   bool is_error_from_node = false;        // `last_error` came from a node, not from the connection
   bool reached_node = false;              // a node has responded to an earlier attempt
-  state_->was_wait_interrupted = false;
   const LeaseClock::time_point call_started_at = LeaseClock::now();
   for (int attempts = 1;; ++attempts) {
     // If an attempt may have taken effect, the cluster must reject retries too old to deduplicate.
@@ -374,7 +524,7 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
       state_->options.on_retry(last_error, now() - started_at);
     }
     reached_node |= outcome.progress >= SendProgress::kSent;
-    state_->switch_node(outcome.progress == SendProgress::kAnswered ? &outcome.response : nullptr);
+    state_->prepare_retry(outcome, attempts, deadline);
     if (!state_->back_off(request, deadline, is_error_from_node && !maybe_applied) ||
         is_cancelled(request)) {
       return final_error(maybe_applied, last_error);
@@ -385,6 +535,7 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
 Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
                           const OnChunk& on_chunk) {
   Status last_error(Code::kInvalidArgument, "no node is given");
+  state_->leave_avoided_node();
   for (size_t attempts = 0; attempts < state_->options.nodes.size(); ++attempts) {
     bool caller_stopped = false;
     bool has_begun = false;
@@ -400,6 +551,11 @@ Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
     const std::unique_ptr<Connection> connection = make_connection(state_->options, target_node);
     HttpRequest attempt_request = request;
     state_->set_cluster_header(attempt_request);
+    state_->begin_health_checks(kStreamCheckPolicy);
+    // A single address without discovery may belong to another kind of server, such as S3.
+    if (state_->options.nodes.size() > 1 || state_->options.discovery != nullptr) {
+      connection->set_keep_waiting([this] { return state_->should_keep_waiting(); });
+    }
     const SendOutcome outcome = connection->attempt(attempt_request, idle_timeout, &forward_chunk);
     state_->record_cluster_id(outcome);
     if (caller_stopped) {
@@ -413,6 +569,7 @@ Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
       }
     } else {
       last_error = failure_of(outcome, target_node);
+      state_->avoided_nodes().add(target_node);
     }
     if (!last_error.ok() && info_of(last_error.code()).retry == RetrySafety::kNo) {
       return last_error;

@@ -15,18 +15,45 @@
 namespace quorate::client {
 namespace {
 
-// Accepts one connection, and responds to its request with "503 Service Unavailable".
-void refuse_one_request(const testing::LoopbackListener& listener) {
+// Accepts a connection, and reads the head of its request.
+int accept_request(const testing::LoopbackListener& listener) {
   const int connection = accept(listener.socket, nullptr, nullptr);
   std::string head;
   char byte = 0;
   while (!head.ends_with("\r\n\r\n") && recv(connection, &byte, 1, 0) == 1) {
     head += byte;
   }
+  return connection;
+}
+
+void respond_and_close(int connection, const std::string& status) {
   const std::string response =
-      "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+      "HTTP/1.1 " + status + "\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
   (void)send(connection, response.data(), response.size(), MSG_NOSIGNAL);
   close(connection);
+}
+
+void refuse_one_request(const testing::LoopbackListener& listener) {
+  respond_and_close(accept_request(listener), "503 Service Unavailable");
+}
+
+TEST(http_client, a_call_stays_at_an_unready_node_while_no_other_node_is_ready) {
+  const testing::LoopbackListener busy;
+  const testing::LoopbackListener other;
+  std::thread nodes([&] {
+    const int call = accept_request(busy);
+    for (int checks = 0; checks < 2; ++checks) {
+      refuse_one_request(busy);
+      refuse_one_request(other);
+    }
+    respond_and_close(call, "200 OK");
+  });
+  HttpClient client({.nodes = {busy.address, other.address},
+                     .timeout = Duration::seconds(60),
+                     .attempt_timeout = Duration::seconds(60)});
+  const Result<HttpResponse> response = client.call({.target = "/v1/kv/a", .idempotent = true});
+  nodes.join();
+  EXPECT_EQ(response.value().attempts, 1);
 }
 
 // The node does not respond to a second attempt, so a retry would make the outcome unknown.

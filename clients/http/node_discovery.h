@@ -12,6 +12,7 @@
 #include <string_view>
 #include <vector>
 
+#include "clients/http/avoided_nodes.h"
 #include "clients/http/http_client.h"
 
 namespace quorate::client {
@@ -38,6 +39,7 @@ class ClusterIdPin {
 class NodeDiscovery {
  public:
   ClusterIdPin cluster_pin;
+  AvoidedNodes avoided_nodes;
 
   // Asks `node`, which has just responded, for the addresses of all nodes, as a fallback in case
   // the configured nodes fail. This happens once a minute, and a second after a request that got no

@@ -102,5 +102,32 @@ TEST(other_nodes, get_no_password_or_token_unless_a_certificate_proves_who_they_
   EXPECT_EQ(sent_to_the_other({.timeout = kTimeout, .user = "ann", .password = "secret"}), "");
 }
 
+// The timeouts are so long that only a health check can move the call.
+TEST(avoided_nodes, a_call_leaves_a_silent_node_and_all_clients_of_the_program_avoid_it) {
+  const testing::LoopbackListener silent;
+  FakeNode other;
+  other.serve("{}");
+  const Options options = {.nodes = {silent.address, other.address()},
+                           .timeout = Duration::seconds(3'600),
+                           .attempt_timeout = Duration::seconds(3'600),
+                           .discovery = std::make_shared<NodeDiscovery>()};
+  const HttpRequest read = {.target = "/v1/kv/a", .idempotent = true};
+  EXPECT_EQ(HttpClient(options).call(read).value().node, other.address());
+  EXPECT_EQ(HttpClient(options).call({.method = "PUT", .target = "/v1/kv/b"}).value().attempts, 1);
+}
+
+TEST(avoided_nodes, a_write_without_an_idempotency_key_is_not_repeated_after_a_silent_node) {
+  const testing::LoopbackListener silent;
+  FakeNode other;
+  other.serve("{}");
+  HttpClient client({.nodes = {silent.address, other.address()},
+                     .timeout = Duration::seconds(3'600),
+                     .attempt_timeout = Duration::seconds(3'600)});
+  EXPECT_EQ(client.call({.method = "PUT", .target = "/v1/kv/a"}).status().code(),
+            Code::kUnknownOutcome);
+  EXPECT_FALSE(other.heads().contains("/v1/kv/a"));
+  EXPECT_EQ(client.call({.method = "PUT", .target = "/v1/kv/b"}).value().node, other.address());
+}
+
 }  // namespace
 }  // namespace quorate::client

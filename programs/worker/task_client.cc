@@ -237,15 +237,7 @@ client::ResponseOrError<V> TaskClient::long_poll(const V& verb, Duration wait) {
   }
   const client::HttpRequest request = {
       .idempotent = true, .is_read_only = true, .is_blocking = true, .is_cancelled = should_abort_};
-  client::ResponseOrError<V> response =
-      client::call_verb(*long_poll_client_, verb, request, client::wait_field(wait));
-  // After a failure, send the next poll to another node. The node that failed may be hanging with
-  // its connections still open.
-  if (!response.ok()) {
-    long_poll_client_.reset();
-    std::rotate(options_.nodes.begin(), options_.nodes.begin() + 1, options_.nodes.end());
-  }
-  return response;
+  return client::call_verb(*long_poll_client_, verb, request, client::wait_field(wait));
 }
 
 Result<uint64_t> TaskClient::register_worker(const WorkerOffer& offer) {

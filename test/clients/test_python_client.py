@@ -2,6 +2,7 @@
 """The Python client: every method, and its behaviour while nodes fail."""
 
 import ast
+import asyncio
 import json
 import os
 import pathlib
@@ -22,6 +23,7 @@ PACKAGE = pathlib.Path(__file__).resolve().parents[2] / "clients/python"
 sys.path.insert(0, str(PACKAGE))
 
 import quorate  # noqa: E402
+import quorate.aio  # noqa: E402
 
 
 from cluster import BINARY, STEADY, Cluster  # noqa: E402
@@ -188,6 +190,28 @@ def test_a_watch_leaves_a_paused_node_and_ends_with_its_client(cluster, monkeypa
         rest = reader.submit(list, changes)
         db.close()
         assert rest.result(60) == []
+
+
+def test_both_clients_leave_a_paused_node_and_apply_their_writes_once(cluster):
+    """The timeouts are so long that only a health check can move a call."""
+
+    async def increment():
+        async with quorate.aio.Client(nodes_of(cluster), **patient) as db:
+            return await db.increment("moved")
+
+    patient, paused = {"timeout": 300, "attempt_timeout": 300}, cluster.nodes[1]
+    with ThreadPoolExecutor(2) as callers, quorate.Client(nodes_of(cluster), **patient) as db:
+        paused.pause()
+        try:
+            calls = [
+                callers.submit(db.increment, "moved"),
+                callers.submit(asyncio.run, increment()),
+            ]
+            assert sorted(call.result(60) for call in calls) == [1, 2]
+        finally:
+            paused.resume()
+        cluster.wait_healthy()
+        assert db.get("moved").text == "2"
 
 
 def test_each_increment_is_applied_once_while_nodes_are_killed(cluster):

@@ -11,6 +11,7 @@ from locking import quorate
 from quorate import _calls as calls
 from quorate._calls import Lines
 from quorate._http import HEAD_BYTES_MAX, Response, ProtocolError, Reader
+from quorate._health import monitor_of
 from quorate._nodes import Node, Route
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -85,6 +86,32 @@ def test_threads_fail_over_together_from_a_dead_node():
     assert route.node == third
     route.leave(third)
     assert route.node == first
+
+
+def test_calls_avoid_a_silent_node_until_it_responds_again():
+    first, second, third = nodes = [Node("a", port) for port in (1, 2, 3)]
+    route, visited = Route(nodes), []
+    route.avoid(first)
+    for _ in range(4):
+        route.leave(route.node)
+        visited.append(route.node)
+    assert visited == [second, third, second, third]
+    route.restore(first)
+    route.leave(third)
+    assert route.node == first
+
+
+def test_a_call_that_is_sent_once_needs_three_consecutive_failed_checks_to_leave_its_node():
+    first, second = nodes = [Node("a", port) for port in (1, 2)]
+    ready, unready, silent = Response(200, b""), Response(503, b""), None
+    call = calls.Call("POST", "/", parse=bool)
+    retried = monitor_of(call, Route(nodes), first)
+    assert [*map(retried.record, [ready, silent, unready])] == [None, second, second]
+    call.is_sent_once = True
+    single = monitor_of(call, Route(nodes), first)
+    checks = [silent, silent, ready, silent, unready, silent]
+    assert [*map(single.record, checks)] == [None] * 5 + [second]
+    assert not single.is_dead() and not retried.is_dead()
 
 
 def tries(monkeypatch, timeout, outcome_of, oversleeps=0.0):

@@ -121,6 +121,29 @@ defmodule ConcordTest do
     Task.shutdown(caller)
   end
 
+  test "a call without a timeout leaves a silent node, and the other connections follow" do
+    silent = listen()
+    nodes = System.fetch_env!("CONCORD_NODES")
+    on_exit(fn -> System.put_env("CONCORD_NODES", nodes) end)
+    working = listen()
+    System.put_env("CONCORD_NODES", "#{address_of(silent)},#{address_of(working)}")
+    get = fn -> Concord.get("key", token: "c", timeout: :infinity) end
+
+    caller = Task.async(get)
+    hanging = accept_login(silent, "c")
+    check = accept_login(working, "c")
+    assert {:ok, "*1\r\n$5\r\nHELLO\r\n"} = :gen_tcp.recv(check, 0)
+    :gen_tcp.send(check, "*2\r\n+role\r\n+master\r\n")
+    assert Task.await(caller, 60_000) == {:error, :timeout}
+    :gen_tcp.close(hanging)
+
+    caller = Task.async(get)
+    socket = accept_login(working, "c")
+    {:ok, _} = :gen_tcp.recv(socket, 0)
+    :gen_tcp.send(socket, "$-1\r\n")
+    assert Task.await(caller, 60_000) == {:error, :not_found}
+  end
+
   defp call_when_asked do
     receive do: ({test, options} -> send(test, Concord.get("key", options)))
     call_when_asked()

@@ -7,23 +7,20 @@ import os
 import ssl
 import time
 import weakref
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Coroutine
 from typing import Any, cast
 
+from . import _health
 from ._calls import (
-    CALL_PROBING,
-    WATCH_PROBING,
     WATCH_READ_TIMEOUT,
     Call,
     ConnectionLost,
     Lines,
-    Probing,
     Retry,
     Settings,
     Watch,
     Watchdog,
     is_success,
-    probe_of,
 )
 from ._errors import Unauthenticated, Unavailable
 from ._http import Reader, Response
@@ -122,7 +119,7 @@ class Transport:
         self._closed = False
         self.close_count = 0
         self.follows_leader = False  # for a client whose writes all go to one group
-        self._search: asyncio.Task[None] | None = None
+        self._background: set[asyncio.Task[object]] = set()
         _TRANSPORTS.add(self)
 
     def close(self) -> None:
@@ -132,8 +129,9 @@ class Transport:
         self.close_count += 1
         for connection in list(self._streams):
             connection.close()
-        if self._search is not None and not self._search.get_loop().is_closed():
-            self._search.cancel()
+        for task in list(self._background):
+            if not task.get_loop().is_closed():
+                task.cancel()
         while self._idle:
             self._idle.pop().close()
 
@@ -141,7 +139,7 @@ class Transport:
         """A forked child must not even close them. It shares the parent's epoll instance, from
         which that would remove them."""
         _INHERITED.extend([*self._idle, *self._streams])
-        self._idle, self._streams, self._search = [], set(), None
+        self._idle, self._streams, self._background = [], set(), set()
 
     async def send[T](self, call: Call[T], timeout: float | None = None) -> T:
         """Returns the result. Raises the server's error, Unavailable or UnknownOutcome."""
@@ -175,6 +173,7 @@ class Transport:
                 response = await self._attempt(node, call, retry.begin_attempt())
                 self._route.learn(node, response.header("quorate-cluster"))
                 if is_success(call, response):
+                    self._route.restore(node)
                     if self.follows_leader and not call.reads:
                         self._note_leader(response.header("quorate-node"))
                     return call.parse(response)
@@ -183,6 +182,7 @@ class Transport:
                 pause = retry.failed(node, lost)
             except Unauthenticated as error:  # also from a certificate that is not trusted
                 raise retry.final_error(error) from None
+            self._check_avoided_nodes()
             await asyncio.sleep(pause)
 
     async def watch[T](self, watch: Watch[T]) -> AsyncGenerator[T]:
@@ -203,20 +203,21 @@ class Transport:
                 if self.close_count != close_count:
                     return
                 watchdog.failed(error)
+                self._route.avoid(node)
             self._route.leave(node)
+            self._check_avoided_nodes()
             await asyncio.sleep(0.05)
 
     async def _stream(self, node: Node, call: Call[Any]) -> AsyncGenerator[Any]:
         close_count, timeout = self.close_count, self._settings.attempt_timeout
         connection, lines = await self._connect(node, timeout), Lines()
+        monitor = _health.HealthMonitor(_health.WATCH, self._route, node)
         self._streams.add(connection)
         try:
             connection.send(self._settings.request(call, node))
             while not lines.complete and self.close_count == close_count:
-                await self._wait_until_readable(
-                    connection, time.monotonic() + timeout, WATCH_PROBING
-                )
-                for line in lines.feed(await connection.receive(0)):
+                received = await self._receive(connection, time.monotonic() + timeout, monitor)
+                for line in lines.feed(received):
                     yield line
                 timeout = WATCH_READ_TIMEOUT
         except OSError as error:
@@ -252,10 +253,10 @@ class Transport:
         making = asyncio.get_running_loop().create_connection(
             lambda: Connection(node), node.host, node.port, ssl=self._settings.tls
         )
+        timeout = min(timeout, self._settings.attempt_timeout)
+        timeout = _health.connect_timeout(self._route, node, timeout)
         try:
-            _, connection = await asyncio.wait_for(
-                making, min(timeout, self._settings.attempt_timeout)
-            )
+            _, connection = await asyncio.wait_for(making, timeout)
             return connection
         except ssl.SSLCertVerificationError as error:
             raise Unauthenticated(f"{node}: {error}") from error
@@ -269,10 +270,9 @@ class Transport:
         is_clean, deadline = False, time.monotonic() + timeout
         try:
             connection.send(self._settings.request(call, connection.node))
-            if call.is_sent_once:
-                await self._wait_until_readable(connection, deadline, CALL_PROBING)
             reader = Reader()
-            while not reader.feed(await connection.receive(deadline - time.monotonic())):
+            monitor = _health.monitor_of(call, self._route, connection.node)
+            while not reader.feed(await self._receive(connection, deadline, monitor)):
                 pass
             response = reader.response
             assert response is not None
@@ -288,31 +288,56 @@ class Transport:
             else:
                 connection.close()
 
-    async def _wait_until_readable(
-        self, connection: Connection, deadline: float, probing: Probing
-    ) -> None:
-        failures = 0
-        while (left := deadline - time.monotonic()) > 0:
-            if await connection.is_readable(min(left, probing.interval)):
-                return
-            failures = 0 if await self._probe(connection.node, probing.timeout) else failures + 1
-            if failures == probing.failures_max and not await connection.is_readable(0):
-                raise OSError("the node does not respond to health checks")
+    async def _receive(
+        self, connection: Connection, deadline: float, monitor: _health.HealthMonitor | None
+    ) -> bytes:
+        """Returns the next bytes, and checks the health of the node while none arrive."""
+        while True:
+            left = deadline - time.monotonic()
+            if monitor is None or left <= monitor.interval + _health.CHECK_TIMEOUT:
+                return await connection.receive(left)
+            if await connection.is_readable(monitor.interval) or await self._has_failed(
+                connection.node, monitor
+            ):
+                return await connection.receive(0)
 
-    async def _probe(self, node: Node, timeout: float) -> Response | None:
+    async def _has_failed(self, node: Node, monitor: _health.HealthMonitor) -> bool:
+        if not monitor.should_check():
+            return False
+        other = monitor.record(await self._probe(node, _health.check_of(self._route)))
+        return (other is not None and await self._is_ready(other)) or monitor.is_dead()
+
+    async def _is_ready(self, node: Node) -> bool:
+        """Checks a node, and stops avoiding it if it is ready."""
+        if is_ready := _health.is_ready(await self._probe(node, _health.check_of(self._route))):
+            self._route.restore(node)
+        return is_ready
+
+    async def _probe(self, node: Node, call: Call[Any]) -> Response | None:
+        call.is_probe = True
         try:
-            return await self._attempt(node, probe_of(self._route), timeout)
+            return await self._attempt(node, call, _health.CHECK_TIMEOUT)
         except ConnectionLost, Unauthenticated:
             return None
+
+    def _check_avoided_nodes(self) -> None:
+        """The checks run in the background, so that a silent node delays no call."""
+        for node in self._route.claim_checks():
+            self._start_in_background(self._is_ready(node))
+
+    def _start_in_background(self, work: Coroutine[Any, Any, object]) -> None:
+        task = asyncio.create_task(work)
+        self._background.add(task)
+        task.add_done_callback(self._background.discard)
 
     def _note_leader(self, leader: str | None) -> None:
         """The search runs in the background, so that an unresponsive node delays no call."""
         if leader is not None and not self._closed and self._route.note_leader(leader):
-            self._search = asyncio.create_task(self._find_leader(leader))
+            self._start_in_background(self._find_leader(leader))
 
     async def _find_leader(self, leader: str) -> None:
         for node in self._settings.nodes:
-            response = await self._probe(node, CALL_PROBING.timeout)
+            response = await self._probe(node, _health.identity_query_of(self._route))
             if response is not None and response.header("quorate-node") == leader:
                 self._route.follow(node, leader)
                 return

@@ -8,7 +8,7 @@ import random
 import ssl
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, NamedTuple, Protocol, TypedDict
+from typing import Any, Protocol, TypedDict
 
 from ._errors import (
     Error,
@@ -36,20 +36,6 @@ _PAUSE_MAX = 0.5
 _ATTEMPT_MIN = 0.5  # seconds
 # The read timeout of a stream, in seconds. The server sends keep-alives more often than this.
 WATCH_READ_TIMEOUT = 45.0
-
-
-class Probing(NamedTuple):
-    """A suspended node or a host without power leaves its connections open. So a client that waits
-    for data probes the node's health, and abandons it after consecutive failures."""
-
-    interval: float
-    timeout: float
-    failures_max: int
-
-
-# A waiter may lose its place when it moves to another node, but a watch loses nothing.
-CALL_PROBING = Probing(interval=2.0, timeout=1.0, failures_max=3)
-WATCH_PROBING = Probing(interval=1.0, timeout=2.0, failures_max=1)
 
 # A node may give these errors before it looks up the idempotency key. They then say nothing about
 # the earlier attempts of a call.
@@ -82,6 +68,7 @@ class Call[T]:
         "parse",
         "is_sent_once",
         "may_wait",
+        "is_probe",
         "reads",
         "may_miss",
         "age",
@@ -111,6 +98,7 @@ class Call[T]:
         self.headers = {} if headers is None else headers
         self.is_sent_once = False  # never retried by the transport
         self.may_wait = False  # it waits for an event, such as a free lock
+        self.is_probe = False  # a health check, which causes no further ones
         self.reads = method == "GET"
         self.may_miss = False  # "no such key" is a normal response, not an error
         self.age = 0.0  # seconds since an earlier call with the same key was sent
@@ -273,6 +261,7 @@ class Retry:
             f"{node}: {lost}", reason=None if lost.sent else "cannot_connect"
         )
         self._call.note_loss(lost)
+        self._route.avoid(node)
         if self._call.is_sent_once:
             self._route.leave(node)
             raise UnknownOutcome(str(lost)) if self._call.may_have_executed else last from lost
@@ -295,11 +284,6 @@ class Retry:
             raise self.final_error(last)
         self._last_error = last
         return last
-
-
-def probe_of(route: Route) -> Call[Any]:
-    """Returns the request that shows whether a node is alive, and which node it is."""
-    return Call("GET", "/healthz", headers={"Quorate-Cluster": route.cluster}, parse=Response.json)
 
 
 def is_forgotten(error: Error) -> bool:

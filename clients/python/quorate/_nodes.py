@@ -16,6 +16,7 @@ _ADDRESS = re.compile(r"(?:(https?)://)?(\[[0-9A-Fa-f:.%\w]+\]|[\w.-]+):([0-9]{1
 # at most once in this many seconds.
 _LEADER_STREAK = 8
 _SEARCH_INTERVAL = 10.0
+_AVOIDED_CHECK_INTERVAL = 2.0  # seconds
 
 
 class Node(NamedTuple):
@@ -55,8 +56,9 @@ def parse_nodes(given: Nodes, tls: bool, tls_by_default: bool = False) -> tuple[
 
 class Route:
     """The node that calls currently go to. All threads of a client share it, and the first to see a
-    failure moves all of them to the next node; a race at worst skips a node. Only configured nodes
-    are used, so no response can redirect a password elsewhere."""
+    failure moves all of them to the next node; a race at worst skips a node. A node that has not
+    responded is avoided until it does. Only configured nodes are used, so no response can redirect
+    a password elsewhere."""
 
     def __init__(self, nodes: list[Node]) -> None:
         self._nodes, self._position = nodes, 0
@@ -66,6 +68,7 @@ class Route:
         self._node_id: str | None = None  # the id of `node`, once a search has found it
         self._leader: str | None = None
         self._streak, self._searched = 0, -math.inf
+        self._avoided: dict[Node, float] = {}  # with the time of the next health check
 
     def note_leader(self, leader: str) -> bool:
         """Records the id of the node that has executed a write. Returns True if the caller should
@@ -83,6 +86,7 @@ class Route:
         return True
 
     def follow(self, node: Node, node_id: str) -> None:
+        self.restore(node)
         self._position, self.node, self._node_id = self._nodes.index(node), node, node_id
 
     def learn(self, node: Node, cluster: str | None) -> None:
@@ -100,5 +104,33 @@ class Route:
         """Moves to the next node, unless another thread has already left `node`."""
         if self.node != node:
             return
-        self._position = (self._position + 1) % len(self._nodes)
+        self._position = self._positions_by_preference()[0]
         self.node, self._node_id = self._nodes[self._position], None
+
+    def avoid(self, node: Node) -> None:
+        self._avoided[node] = time.monotonic() + _AVOIDED_CHECK_INTERVAL
+
+    def restore(self, node: Node) -> None:
+        self._avoided.pop(node, None)
+
+    def claim_checks(self) -> list[Node]:
+        """Returns the avoided nodes whose health the caller should now check."""
+        now = time.monotonic()
+        due = [node for node, check_at in self._avoided.copy().items() if check_at <= now]
+        for node in due:
+            self.avoid(node)
+        return due
+
+    def alternatives(self, node: Node) -> list[Node]:
+        """Returns the other nodes, in the order in which calls would move to them."""
+        preferred = (self._nodes[position] for position in self._positions_by_preference())
+        return [other for other in preferred if other != node]
+
+    def has_usable_alternative(self, node: Node) -> bool:
+        return any(other not in self._avoided for other in self.alternatives(node))
+
+    def _positions_by_preference(self) -> list[int]:
+        """They begin after the current one, and the avoided nodes come last."""
+        count, current = len(self._nodes), self._position
+        positions = ((current + step) % count for step in range(1, count + 1))
+        return sorted(positions, key=lambda position: self._nodes[position] in self._avoided)

@@ -12,20 +12,17 @@ import weakref
 from collections.abc import Generator, Iterator
 from typing import Any
 
+from . import _health
 from ._calls import (
-    CALL_PROBING,
-    WATCH_PROBING,
     WATCH_READ_TIMEOUT,
     Call,
     ConnectionLost,
     Lines,
-    Probing,
     Retry,
     Settings,
     Watch,
     Watchdog,
     is_success,
-    probe_of,
 )
 from ._errors import Unauthenticated, Unavailable
 from ._http import Reader, Response
@@ -45,6 +42,11 @@ class Connection:
 
     def __init__(self, node: Node, connected: socket.socket) -> None:
         self.node, self.socket, self.used = node, connected, 0.0
+
+    def receive(self, seconds: float) -> bytes:
+        """Returns the received bytes, or b"" if the peer has closed the connection."""
+        self.socket.settimeout(seconds)
+        return self.socket.recv(_RECEIVE_BYTES)
 
     def is_readable(self, seconds: float) -> bool:
         if isinstance(self.socket, ssl.SSLSocket) and self.socket.pending():
@@ -97,6 +99,7 @@ class Transport:
                 response = self._attempt(node, call, retry.begin_attempt())
                 self._route.learn(node, response.header("quorate-cluster"))
                 if is_success(call, response):
+                    self._route.restore(node)
                     if self.follows_leader and not call.reads:
                         self._note_leader(response.header("quorate-node"))
                     return call.parse(response)
@@ -105,6 +108,7 @@ class Transport:
                 pause = retry.failed(node, lost)
             except Unauthenticated as error:  # also from a certificate that is not trusted
                 raise retry.final_error(error) from None
+            self._check_avoided_nodes()
             time.sleep(pause)
 
     def watch[T](self, watch: Watch[T]) -> Generator[T]:
@@ -122,7 +126,9 @@ class Transport:
                 if self.close_count != close_count:
                     return
                 watchdog.failed(error)
+                self._route.avoid(node)
             self._route.leave(node)
+            self._check_avoided_nodes()
             time.sleep(0.05)
 
     def _events[T](self, node: Node, watch: Watch[T], watchdog: Watchdog) -> Iterator[T]:
@@ -133,12 +139,14 @@ class Transport:
     def _stream(self, node: Node, call: Call[Any]) -> Iterator[Any]:
         close_count, timeout = self.close_count, self._settings.attempt_timeout
         connection, lines = self._connect(node, timeout), Lines()
+        monitor = _health.HealthMonitor(_health.WATCH, self._route, node)
         self._streams.add(connection)
         try:
             connection.socket.sendall(self._settings.request(call, node))
             while not lines.complete and self.close_count == close_count:
-                self._wait_until_readable(connection, time.monotonic() + timeout, WATCH_PROBING)
-                yield from lines.feed(connection.socket.recv(_RECEIVE_BYTES))
+                yield from lines.feed(
+                    self._receive(connection, time.monotonic() + timeout, monitor)
+                )
                 timeout = WATCH_READ_TIMEOUT
         except OSError as error:
             raise ConnectionLost(True, error) from error
@@ -176,6 +184,7 @@ class Transport:
 
     def _connect(self, node: Node, timeout: float) -> Connection:
         timeout = min(timeout, self._settings.attempt_timeout)
+        timeout = _health.connect_timeout(self._route, node, timeout)
         try:
             connected = socket.create_connection(node, timeout)
         except OSError as error:
@@ -200,11 +209,10 @@ class Transport:
         try:
             connection.socket.settimeout(timeout)
             connection.socket.sendall(self._settings.request(call, connection.node))
-            if call.is_sent_once:
-                self._wait_until_readable(connection, deadline, CALL_PROBING)
             reader = Reader()
-            while not reader.feed(connection.socket.recv(_RECEIVE_BYTES)):
-                connection.socket.settimeout(max(deadline - time.monotonic(), 0.001))
+            monitor = _health.monitor_of(call, self._route, connection.node)
+            while not reader.feed(self._receive(connection, deadline, monitor)):
+                pass
             response = reader.response
             assert response is not None
             is_clean = (response.header("connection") or "").lower() != "close"
@@ -220,24 +228,45 @@ class Transport:
             else:
                 connection.socket.close()
 
-    def _wait_until_readable(
-        self, connection: Connection, deadline: float, probing: Probing
-    ) -> None:
-        failures = 0
-        while (left := deadline - time.monotonic()) > 0:
-            if connection.is_readable(min(left, probing.interval)):
-                return
-            failures = 0 if self._probe(connection.node, probing.timeout) else failures + 1
-            if failures == probing.failures_max and not connection.is_readable(0):
-                raise OSError("the node does not respond to health checks")
-        if not connection.is_readable(0):
-            raise TimeoutError("the node did not respond in time")
+    def _receive(
+        self, connection: Connection, deadline: float, monitor: _health.HealthMonitor | None
+    ) -> bytes:
+        """Returns the next bytes, and checks the health of the node while none arrive."""
+        while True:
+            left = max(deadline - time.monotonic(), 0.001)
+            if monitor is None or left <= monitor.interval + _health.CHECK_TIMEOUT:
+                return connection.receive(left)
+            try:
+                return connection.receive(monitor.interval)
+            except TimeoutError as error:
+                if error.errno is not None:  # the kernel has given up the connection
+                    raise
+            if self._has_failed(connection.node, monitor):
+                return connection.receive(0.001)
 
-    def _probe(self, node: Node, timeout: float) -> Response | None:
+    def _has_failed(self, node: Node, monitor: _health.HealthMonitor) -> bool:
+        if not monitor.should_check():
+            return False
+        other = monitor.record(self._probe(node, _health.check_of(self._route)))
+        return (other is not None and self._is_ready(other)) or monitor.is_dead()
+
+    def _is_ready(self, node: Node) -> bool:
+        """Checks a node, and stops avoiding it if it is ready."""
+        if is_ready := _health.is_ready(self._probe(node, _health.check_of(self._route))):
+            self._route.restore(node)
+        return is_ready
+
+    def _probe(self, node: Node, call: Call[Any]) -> Response | None:
+        call.is_probe = True
         try:
-            return self._attempt(node, probe_of(self._route), timeout)
+            return self._attempt(node, call, _health.CHECK_TIMEOUT)
         except ConnectionLost, Unauthenticated:
             return None
+
+    def _check_avoided_nodes(self) -> None:
+        """The checks run in the background, so that a silent node delays no call."""
+        for node in self._route.claim_checks():
+            threading.Thread(target=self._is_ready, args=(node,), daemon=True).start()
 
     def _note_leader(self, leader: str | None) -> None:
         """The search runs in the background, so that an unresponsive node delays no call."""
@@ -246,7 +275,7 @@ class Transport:
 
     def _find_leader(self, leader: str) -> None:
         for node in self._settings.nodes:
-            response = self._probe(node, CALL_PROBING.timeout)
+            response = self._probe(node, _health.identity_query_of(self._route))
             if response is not None and response.header("quorate-node") == leader:
                 self._route.follow(node, leader)
                 return

@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Decides when an attempt leaves its node. This module does no I/O, so both clients share it.
+
+A paused node, or a host without power, leaves its connections open. So an attempt that gets no
+response checks the health of its node. It is aborted if that node fails a check which another node
+passes. A node that is only slow with this request passes, and if all nodes are overloaded, no other
+node does. clients/http/http_client.cc follows the same rules.
+"""
+
+from typing import Any, NamedTuple
+
+from ._calls import Call
+from ._http import Response
+from ._nodes import Node, Route
+
+CHECK_TIMEOUT = 1.0  # seconds
+# The connect timeout, including TLS, while there is another node to try.
+_CONNECT_TIMEOUT = 2.0
+# A call that is sent once, or a watch, leaves a node that has not responded to this many checks.
+_SILENT_CHECKS_MAX = 3
+
+
+class CheckPolicy(NamedTuple):
+    interval: float  # seconds before the first check, and between checks
+    failures_max: int  # consecutive failed checks, after which the client asks another node
+    is_long_running: bool  # it has no short timeout, so it also ends after _SILENT_CHECKS_MAX
+
+
+# One failed check is enough only if the caller cannot notice a retry. Other calls could lose their
+# messages until the lease expires, or their place among the waiters of a lock.
+_RETRIED_CALL = CheckPolicy(interval=0.5, failures_max=1, is_long_running=False)
+_SINGLE_CALL = CheckPolicy(interval=0.5, failures_max=3, is_long_running=True)
+_WAITING_CALL = CheckPolicy(interval=2.0, failures_max=3, is_long_running=True)
+WATCH = CheckPolicy(interval=1.0, failures_max=1, is_long_running=True)
+
+
+def check_of(route: Route) -> Call[Any]:
+    """Returns the request that shows whether a node can serve calls."""
+    return Call("GET", "/readyz", headers={"Quorate-Cluster": route.cluster}, parse=Response.json)
+
+
+def identity_query_of(route: Route) -> Call[Any]:
+    """Returns the request whose response names the node, in the header Quorate-Node."""
+    return Call("GET", "/healthz", headers={"Quorate-Cluster": route.cluster}, parse=Response.json)
+
+
+def is_ready(response: Response | None) -> bool:
+    return response is not None and response.status == 200
+
+
+def connect_timeout(route: Route, node: Node, attempt_timeout: float) -> float:
+    if route.has_usable_alternative(node):
+        return min(attempt_timeout, _CONNECT_TIMEOUT)
+    return attempt_timeout
+
+
+class HealthMonitor:
+    """The health checks of one attempt, or of one connection of a watch."""
+
+    __slots__ = ("interval", "_policy", "_route", "_node", "_failures", "_silences")
+
+    def __init__(self, policy: CheckPolicy, route: Route, node: Node) -> None:
+        self.interval, self._policy, self._route, self._node = policy.interval, policy, route, node
+        self._failures = self._silences = 0
+
+    def should_check(self) -> bool:
+        return self._policy.is_long_running or bool(self._route.alternatives(self._node))
+
+    def record(self, response: Response | None) -> Node | None:
+        """Records a check of the attempt's node. Returns the node to compare it with, if any. That
+        is only one, because the response of the attempt is not read meanwhile."""
+        has_failed = response is None or response.status == 503
+        self._failures = self._failures + 1 if has_failed else 0
+        self._silences = self._silences + 1 if response is None else 0
+        excess = self._failures - self._policy.failures_max
+        if excess < 0 or not (others := self._route.alternatives(self._node)):
+            return None
+        return others[excess % len(others)]
+
+    def is_dead(self) -> bool:
+        """Returns True if the attempt must end even though no other node is ready."""
+        return self._policy.is_long_running and self._silences >= _SILENT_CHECKS_MAX
+
+
+def monitor_of(call: Call[Any], route: Route, node: Node) -> HealthMonitor | None:
+    if call.is_probe:
+        return None
+    if not call.is_sent_once:
+        return HealthMonitor(_RETRIED_CALL, route, node)
+    return HealthMonitor(_WAITING_CALL if call.may_wait else _SINGLE_CALL, route, node)
