@@ -2,6 +2,7 @@
 """Stream jobs with full sinks, suspended workers and lost files."""
 
 import datetime
+import json
 import pathlib
 import signal
 import subprocess
@@ -9,6 +10,7 @@ import time
 
 import pytest
 import redis
+from quorate import Client
 
 from cluster import BINARY, Cluster
 from stream_cluster import (
@@ -89,6 +91,30 @@ def test_jobs_start_although_the_seed_node_of_their_worker_is_down(tmp_path, dir
             )
             wait_for(cluster, name, "finished")
             given.kill()
+        keep(cluster)
+
+
+@pytest.mark.parametrize("records", [2, pytest.param(8, marks=pytest.mark.soak)])
+def test_a_job_passes_records_while_the_first_node_of_its_worker_is_paused(
+    tmp_path, directory, keep, records
+):
+    script = """
+        CREATE TABLE input (n BIGINT) WITH (connector = 'queue');
+        CREATE TABLE output (n BIGINT) WITH (connector = 'queue');
+        INSERT INTO output SELECT n FROM input;"""
+    with Cluster(directory) as cluster, Workers(cluster.start(), tmp_path) as workers:
+        workers.start()
+        submit(cluster, tmp_path, "copy", script)
+        others = [f"127.0.0.1:{cluster.nodes[number].http}" for number in (2, 3)]
+        with Client(others, timeout=60) as db:
+            for number in range(records):
+                db.queue("input").produce(json.dumps({"n": number}))
+                [message] = db.queue("output").consume(wait=120, lease=3600)
+                assert json.loads(message.text) == {"n": number}
+                cluster.nodes[1].pause()
+        if records > 2:  # on the busy machines of the gate, a lease may expire for other reasons
+            assert status(cluster, "copy")["attempt"] == 1
+        cluster.nodes[1].resume()
         keep(cluster)
 
 

@@ -194,6 +194,7 @@ Status Worker::run(const system::GracefulStop& stop) {
   while (!stop.is_requested()) {
     enforce_memory_limits();
     reap();
+    receive_heartbeat_results();
     send_heartbeat();
     spawn_spare();
     request_jobs();
@@ -242,7 +243,7 @@ void Worker::request_jobs() {
 // All workers of a cluster that only this machine can reach see the same directory.
 void Worker::choose_checkpoint_storage() {
   if (options_.checkpoint_location.empty()) {
-    const auto slots = client_->command({"KV.SLOTS"}).wait();
+    const auto slots = client_->read({"KV.SLOTS"}, 0).wait();
     if (!slots.ok()) {
       return;
     }
@@ -346,21 +347,37 @@ void Worker::enforce_memory_limits() {
   }
 }
 
+// The lease is shorter than the time in which a client can tell a silent node from a busy one. So a
+// heartbeat never waits for the previous one, and follows sooner if that has no response. The
+// client sends each to the next node, and any node that reaches the leader renews the lease.
 void Worker::send_heartbeat() {
-  if (pending_heartbeat_.has_value() && pending_heartbeat_->ready()) {
-    const auto response = pending_heartbeat_->wait();
-    pending_heartbeat_.reset();
+  const auto now = Clock::now();
+  const auto interval = pending_heartbeats_.empty() ? kHeartbeatInterval : kHeartbeatInterval / 2;
+  if (now >= heartbeat_at_ + interval) {
+    heartbeat_at_ = now;
+    pending_heartbeats_.push_back(
+        {send_request(*client_, verbs::Heartbeat{options_.name, options_.pool}), now});
+  }
+}
+
+// A result makes those of all earlier heartbeats obsolete.
+void Worker::receive_heartbeat_results() {
+  for (auto heartbeat = pending_heartbeats_.begin(); heartbeat != pending_heartbeats_.end();) {
+    if (!heartbeat->call.ready()) {
+      ++heartbeat;
+      continue;
+    }
+    const auto response = heartbeat->call.wait();
     if (response.ok()) {
-      on_heartbeat_result(*response);
+      on_heartbeat_result(*response, heartbeat->sent_at);
     } else if (response.status().code() == Code::kNotFound) {
       // The cluster has declared this worker dead and taken its jobs away, so stop all of them.
-      on_heartbeat_result({});
+      on_heartbeat_result({}, heartbeat->sent_at);
+    } else {
+      heartbeat = pending_heartbeats_.erase(heartbeat);
+      continue;
     }
-  }
-  const auto now = Clock::now();
-  if (!pending_heartbeat_.has_value() && now >= heartbeat_at_ + kHeartbeatInterval) {
-    heartbeat_at_ = now;
-    pending_heartbeat_ = send_request(*client_, verbs::Heartbeat{options_.name, options_.pool});
+    heartbeat = pending_heartbeats_.erase(pending_heartbeats_.begin(), std::next(heartbeat));
   }
 }
 
@@ -368,7 +385,8 @@ void Worker::send_heartbeat() {
 // hands back listed jobs that are not running here, and kills running jobs that are not listed. The
 // list may be out of date. So a job is handed back only after a delay, and is killed only if it
 // started before the heartbeat was sent.
-void Worker::on_heartbeat_result(const verbs::HeartbeatResult& response) {
+void Worker::on_heartbeat_result(const verbs::HeartbeatResult& response,
+                                 Clock::time_point sent_at) {
   std::set<uint64_t> assigned_tokens;
   for (const verbs::HeartbeatResult::Job& job : response.jobs) {
     const uint64_t token = job.token.value();
@@ -383,7 +401,7 @@ void Worker::on_heartbeat_result(const verbs::HeartbeatResult& response) {
     return !assigned_tokens.contains(entry.first) || jobs_.contains(entry.first);
   });
   for (auto& [token, job] : jobs_) {
-    if (!assigned_tokens.contains(token) && job.started_at < heartbeat_at_ && !job.revoked_at) {
+    if (!assigned_tokens.contains(token) && job.started_at < sent_at && !job.revoked_at) {
       job.revoked_at = Clock::now();
       log_line(job.assignment.job + " has ended or was cancelled, or another worker has it");
       job.process.child.signal(job.assignment.stops_gracefully() ? SIGTERM : SIGKILL);

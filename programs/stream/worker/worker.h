@@ -14,6 +14,7 @@
 
 #include <chrono>
 #include <cstdint>
+#include <deque>
 #include <future>
 #include <map>
 #include <memory>
@@ -91,6 +92,11 @@ class Worker {
     bool is_over_memory_limit = false;                 // killed for exceeding its memory limit
   };
 
+  struct PendingHeartbeat {
+    wire::PendingCall<verbs::Heartbeat> call;
+    Clock::time_point sent_at;
+  };
+
   Worker(const WorkerOptions& options, std::unique_ptr<Client> client,
          std::unique_ptr<Client> lease_client)
       : options_(options), client_(std::move(client)), lease_client_(std::move(lease_client)) {}
@@ -100,7 +106,8 @@ class Worker {
   // Sets the default of the option --checkpoints. Called once the cluster responds.
   void choose_checkpoint_storage();
   void send_heartbeat();
-  void on_heartbeat_result(const verbs::HeartbeatResult& response);
+  void receive_heartbeat_results();
+  void on_heartbeat_result(const verbs::HeartbeatResult& response, Clock::time_point sent_at);
   // If a slot is free, starts the next job's process in advance, since the engine loads slowly.
   void spawn_spare();
   [[nodiscard]] Status start(Assignment assignment);
@@ -117,9 +124,9 @@ class Worker {
   // The blocking STREAM.TAKE has its own connection, so that it does not delay heartbeats.
   const std::unique_ptr<Client> lease_client_;
   std::optional<wire::PendingCall<verbs::LeaseJobs>> pending_lease_;
-  std::optional<wire::PendingCall<verbs::Heartbeat>> pending_heartbeat_;
-  Clock::time_point heartbeat_at_;       // when the last heartbeat was sent
-  Clock::time_point next_lease_at_;      // earliest time of the next STREAM.TAKE
+  std::deque<PendingHeartbeat> pending_heartbeats_;  // the oldest first
+  Clock::time_point heartbeat_at_;                   // when the last heartbeat was sent
+  Clock::time_point next_lease_at_;                  // earliest time of the next STREAM.TAKE
   Process spare_process_;                // a process started in advance for the next job
   Clock::time_point next_spare_at_;      // earliest time to start another spare
   std::map<uint64_t, RunningJob> jobs_;  // by token

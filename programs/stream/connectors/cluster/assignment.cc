@@ -14,6 +14,19 @@ std::string getenv_or_empty(const char* name) {
   return value == nullptr ? "" : value;
 }
 
+// Sends a command that is safe to repeat. The client itself does not retry a command that it has
+// sent to a silent node, but it avoids that node from then on.
+template <class V>
+client::ResponseOrError<V> call_idempotent(Client& client, const V& verb) {
+  constexpr int kAttemptsMax = 3;
+  for (int attempts = 1;; ++attempts) {
+    auto response = send_request(client, verb).wait();
+    if (response.status().code() != Code::kUnknownOutcome || attempts == kAttemptsMax) {
+      return response;
+    }
+  }
+}
+
 }  // namespace
 
 std::string to_bytes(const Assignment& assignment) { return verb::encode_record(assignment); }
@@ -68,7 +81,7 @@ Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::
 // response lists the worker's jobs.
 Result<bool> is_job_stopping(Client& client, const Assignment& assignment) {
   const auto response =
-      send_request(client, verbs::Heartbeat{assignment.worker.name, assignment.worker.pool}).wait();
+      call_idempotent(client, verbs::Heartbeat{assignment.worker.name, assignment.worker.pool});
   if (!response.ok() && response.status().code() != Code::kNotFound) {
     return response.status();
   }
@@ -107,7 +120,7 @@ Status end_assignment(Client& client, const Assignment& assignment, verbs::Attem
                                  .outcome = outcome,
                                  .error = error.substr(0, limits::kStreamErrorBytesMax),
                                  .is_refused = is_refused};
-  return send_request(client, end).wait();
+  return call_idempotent(client, end);
 }
 
 }  // namespace quorate::stream

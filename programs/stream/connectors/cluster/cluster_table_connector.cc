@@ -350,7 +350,7 @@ std::string encoding_select_list(const kernel::ConnectorTable& table,
 // the set with only the changed members, so it would be silently incomplete. Strings and hashes
 // need no such check, because an evicted one is simply missing.
 Status check_no_eviction(Client& client, const kernel::ConnectorTable& table) {
-  const auto policy = client.command({"CONFIG", "GET", "maxmemory-policy"}).wait();
+  const auto policy = client.read({"CONFIG", "GET", "maxmemory-policy"}).wait();
   if (policy.ok() && !policy->items.empty() && policy->items.back().text.starts_with("allkeys")) {
     return Status(Code::kInvalidArgument,
                   str_format("table {}: its keyspace evicts keys, so the sorted set could lose "
@@ -718,7 +718,7 @@ Result<std::unique_ptr<Sink>> ClusterTableConnector::open_sink(
   }
   const auto client = client_of(option(table, "keyspace"));
   RETURN_IF_ERROR(client);
-  if (const auto info = (*client)->command({"INFO", "persistence"}).wait();
+  if (const auto info = (*client)->read({"INFO", "persistence"}).wait();
       assignment_ != nullptr && info.ok() && info->text.contains("volatile_keyspace:1")) {
     return volatile_sink_error(table);
   }
@@ -741,7 +741,7 @@ Result<Client*> ClusterTableConnector::client_of(const std::string& keyspace) {
     RETURN_IF_ERROR(client);
     // Check the keyspace now. A wrong name would otherwise fail only when the first rows are
     // written.
-    if (const Status status = (*client)->command({"PING"}).wait().status(); !status.ok()) {
+    if (const Status status = (*client)->read({"PING"}, 0).wait().status(); !status.ok()) {
       return status.with_message(str_format("keyspace {}: {}", keyspace, status.message()));
     }
     keyspace_clients_[keyspace] = std::move(*client);

@@ -509,7 +509,7 @@ Status TableVersionGuard::fence_off(const VersionMark& version, const std::strin
   const auto client = client_of_(version.keyspace);
   RETURN_IF_ERROR(client);
   const Fence fence = fence_of({.worker = {.pool = pool}, .job = job, .token = assignment_->token});
-  const auto partitions = (*client)->command({"KV.SLOTS"}).wait();
+  const auto partitions = (*client)->read({"KV.SLOTS"}, 0).wait();
   Status status = partitions.status();
   for (size_t i = 0; status.ok() && i < partitions->items.size(); ++i) {
     const std::vector<Reply>& slots = partitions->items[i].items;
