@@ -12,6 +12,7 @@
 global
     maxconn 8000
     max-spread-checks 1ms
+    hard-stop-after 10s
     log stdout format short daemon notice
     nbthread 2
 
