@@ -22,6 +22,7 @@ list(TRANSFORM services APPEND /frontend OUTPUT_VARIABLE service_frontends)
 # upper layers take longest to compile, and would leave the other cores idle if they came last.
 add_subdirectory(bench)
 add_subdirectory(test/fuzz)
+add_subdirectory(test/verify)
 add_subdirectory(programs)
 add_subdirectory(clients)
 add_subdirectory(src)

@@ -13,8 +13,10 @@ import contextlib
 import ctypes
 import itertools
 import os
+import pathlib
 import socket
 import subprocess
+import sys
 
 import pytest
 
@@ -22,6 +24,7 @@ _numbers = itertools.count(1)
 _libc = ctypes.CDLL(None, use_errno=True)
 CLONE_NEWNET = 0x40000000
 NOBODY = "02:ff:ff:ff:ff:ff"
+DELAY_SWITCH = pathlib.Path(__file__).with_name("delay_switch.py")
 
 
 def _ip(*words):
@@ -61,10 +64,11 @@ def open_socket_in(namespace):
 
 
 class Network:
-    """`count` connected namespaces. A context manager that deletes them on exit."""
+    """`count` connected namespaces. A context manager that deletes them on exit. With a `delay`,
+    each packet between them takes that many seconds."""
 
-    def __init__(self, count):
-        self.count = count
+    def __init__(self, count, delay=None):
+        self.count, self._delay, self._switch = count, delay, None
         self._name = f"qt{os.getpid()}-{next(_numbers)}"
         self._made = []
 
@@ -116,17 +120,33 @@ class Network:
                 "netns",
                 switch,
             )
-            _ip("-n", switch, "link", "set", f"port{number}", "master", "bridge", "up")
+            bridge = [] if self._delay else ["master", "bridge"]
+            _ip("-n", switch, "link", "set", f"port{number}", *bridge, "up")
             _ip("-n", here, "address", "add", f"{self.host(number)}/24", "dev", "eth0")
             _ip("-n", here, "link", "set", "eth0", "up")
             _ip("-n", here, "link", "set", "lo", "up")
         self.heal()
+        if self._delay:
+            self._start_delay_switch(switch)
+
+    def _start_delay_switch(self, namespace):
+        command = [sys.executable, DELAY_SWITCH, str(self._delay), str(self.count)]
+        with inside(namespace):
+            self._switch = subprocess.Popen(
+                ["setpriv", "--pdeathsig", "KILL", *command], stdout=subprocess.PIPE
+            )
+        with self._switch.stdout as output:
+            if not output.readline():
+                raise OSError("the switch has not started")
 
     def _add(self, namespace):
         _ip("netns", "add", namespace)
         self._made.append(namespace)
 
     def _remove(self):
+        if self._switch:
+            self._switch.kill()
+            self._switch.wait()
         for namespace in self._made:
             try:
                 _ip("netns", "delete", namespace)

@@ -59,12 +59,43 @@ def find_programs(directory):
     )
 
 
-def run(results, minutes):
+def create_results(name, results):
     if subprocess.run([*ISOLATED, "true"], check=False).returncode != 0:
-        sys.exit("endurance: partitions need root, and the right to create namespaces")
+        sys.exit(f"{name}: partitions need root, and the right to create namespaces")
     if results.exists():
-        sys.exit(f"endurance: {results} exists; --results must name a new directory")
+        sys.exit(f"{name}: {results} exists; --results must name a new directory")
     results.mkdir(parents=True)
+
+
+def run_isolated(name, results, binary, python_path, seconds_max):
+    """Runs the script that executes the plan in `results`, in new namespaces."""
+    environment = {k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")}
+    environment.update(QUORATE_BINARY=str(binary), PYTHONPATH=os.pathsep.join(python_path))
+    script = HERE / f"{name}_run.py"
+    try:
+        subprocess.run(
+            ["setpriv", "--pdeathsig", "KILL", *ISOLATED, sys.executable, script, results],
+            env=environment,
+            check=False,
+            timeout=seconds_max,
+            process_group=0,
+        )
+    except subprocess.TimeoutExpired:
+        print(f"{name}: the run hangs")
+    except KeyboardInterrupt:
+        print(f"{name}: interrupted")
+
+
+def read_journal(name, results):
+    """Returns the plan and the events of a run."""
+    if not (results / "journal.jsonl").exists():
+        sys.exit(f"{name}: {results} has no results")
+    *lines, _unfinished = (results / "journal.jsonl").read_text().split("\n")
+    return json.loads((results / "plan.json").read_text()), list(map(json.loads, lines))
+
+
+def run(results, minutes):
+    create_results("endurance", results)
     binary, client, origin = find_programs(results / "programs")
     digest = hashlib.sha256(binary.read_bytes()).hexdigest()
     plan = {
@@ -76,30 +107,8 @@ def run(results, minutes):
     }
     (results / "plan.json").write_text(json.dumps(plan, default=str))
     print(f"endurance: {plan['server']}\nendurance: the logs are in {results}", flush=True)
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")}
-    environment.update(
-        QUORATE_BINARY=str(binary), PYTHONPATH=os.pathsep.join([str(client), *sys.path])
-    )
-    try:
-        subprocess.run(
-            [
-                "setpriv",
-                "--pdeathsig",
-                "KILL",
-                *ISOLATED,
-                sys.executable,
-                HERE / "endurance_run.py",
-                results,
-            ],
-            env=environment,
-            check=False,
-            timeout=1.1 * minutes * 60 + OVERTIME_MAX,
-            process_group=0,
-        )
-    except subprocess.TimeoutExpired:
-        print("endurance: the run hangs")
-    except KeyboardInterrupt:
-        print("endurance: interrupted")
+    seconds_max = 1.1 * minutes * 60 + OVERTIME_MAX
+    run_isolated("endurance", results, binary, [str(client), *sys.path], seconds_max)
 
 
 def parse_arguments():
@@ -135,10 +144,7 @@ def main():
         signal.signal(number, signal.default_int_handler)
     if arguments.minutes > 0:
         run(results, arguments.minutes)
-    if not (results / "journal.jsonl").exists():
-        sys.exit(f"endurance: {results} has no results")
-    *lines, _unfinished = (results / "journal.jsonl").read_text().split("\n")
-    report = Report(json.loads((results / "plan.json").read_text()), list(map(json.loads, lines)))
+    report = Report(*read_journal("endurance", results))
     print(f"\n{report.verdict()}\nThe report is {results / 'report.md'}")
     report.write(results)
     if arguments.publish:

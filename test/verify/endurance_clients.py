@@ -40,7 +40,7 @@ class Connection:
     """A Redis connection that fails over. It often reconnects to its home node, so that all nodes
     keep their clients, and so that a leak for each connection shows."""
 
-    CALLS_MAX = 50
+    CALLS_MAX, SOCKET_TIMEOUT = 50, 2
     TRANSIENT = ("CLUSTERDOWN", "BUSY", "TIMEOUT", "UNKNOWN")
 
     def __init__(self, nodes, home, keyspace=None, database=0, **credentials):
@@ -51,7 +51,7 @@ class Connection:
 
         options = {
             **OPTIONS,
-            "socket_timeout": 2,
+            "socket_timeout": self.SOCKET_TIMEOUT,
             "db": database,
             **credentials,
             "redis_connect_func": select_keyspace if keyspace else None,

@@ -202,7 +202,8 @@ class Faults:
 class Journal:
     """One line of JSON for each event. Threads may share it."""
 
-    def __init__(self, path):
+    def __init__(self, path, name="endurance"):
+        self.name = name
         self.file, self.begin = open(path, "ab", buffering=0), time.monotonic()
         self.has_failure = False
 
@@ -216,7 +217,7 @@ class Journal:
     def note(self, kind, text):
         self.write(kind, text=text)
         print(
-            f"endurance: {time.strftime('%T')}, minute {self.now() / 60:.1f}: {kind}: {text}",
+            f"{self.name}: {time.strftime('%T')}, minute {self.now() / 60:.1f}: {kind}: {text}",
             flush=True,
         )
 

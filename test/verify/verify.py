@@ -148,19 +148,22 @@ def describe_machine():
     )
 
 
-def describe_run(arguments, missing):
-    commit = arguments.commit or output_of(
+def describe_server(commit):
+    commit = commit or output_of(
         "git", "-C", ROOT, "describe", "--always", "--dirty", "--exclude=*"
     )
     digest = hashlib.sha256(pathlib.Path(BINARY).read_bytes()).hexdigest()
+    return f"{output_of(BINARY, 'version')}, commit {commit or 'unknown'}, SHA-256 {digest[:16]}"
+
+
+def describe_run(arguments, missing):
     return {
         "command": re.sub(
             r"(?<=--results[ =])\S+", "DIR", shlex.join(["./dev", "verify", *sys.argv[1:]])
         ),
         "date": time.strftime("%Y-%m-%d", time.gmtime()),
         "missing": missing,
-        "server": f"{output_of(BINARY, 'version')}, commit {commit or 'unknown'}, "
-        f"SHA-256 {digest[:16]}",
+        "server": describe_server(arguments.commit),
         "machine": describe_machine(),
     }
 

@@ -101,6 +101,23 @@ class RootClient(Client):
         )
 
 
+def haproxy_configuration(nodes, port):
+    """Returns the file of deploy/ with these nodes. Redis clients connect to `port` on loopback."""
+    replacements = {
+        "maxconn 8000": "maxconn 400",  # for the usual limit of 1,024 descriptors
+        "parse-resolv-conf": "nameserver unused 127.0.0.1:9",
+        "bind :7001": f"bind 127.0.0.1:{port}",
+        "bind :8001": f"bind 127.0.0.1:{free_port()}",
+    }
+    for node in nodes:
+        replacements[f"db{node.number}:7001"] = f"{node.client_host}:{node.resp}"
+        replacements[f"db{node.number}:8001"] = f"{node.client_host}:{node.http}"
+    text = HAPROXY_FILE.read_text()
+    for old, new in replacements.items():
+        text = text.replace(old, new)
+    return text
+
+
 class BalancedNodes(Nodes):
     """Three nodes with TLS and access control, behind the HAProxy configuration of deploy/. With
     a `network`, the caller must be inside its fourth namespace."""
@@ -126,22 +143,12 @@ class BalancedNodes(Nodes):
             network=network,
         )
         self.authority, self.port = str(certificates / "ca.pem"), free_port()
-        replacements = {
-            "/etc/haproxy/quorate-ca.pem": self.authority,
-            "maxconn 8000": "maxconn 400",  # for the usual limit of 1,024 descriptors
-            "parse-resolv-conf": "nameserver unused 127.0.0.1:9",
-            "bind :7001": f"bind 127.0.0.1:{self.port}",
-            "bind :8001": f"bind 127.0.0.1:{free_port()}",
-        }
         for node in self.servers:
             node.client = functools.partial(
                 RootClient, node.http, self.authority, host=node.client_host
             )
-            replacements[f"db{node.number}:7001"] = f"{node.client_host}:{node.resp}"
-            replacements[f"db{node.number}:8001"] = f"{node.client_host}:{node.http}"
-        text = HAPROXY_FILE.read_text()
-        for old, new in replacements.items():
-            text = text.replace(old, new)
+        text = haproxy_configuration(self.servers, self.port)
+        text = text.replace("/etc/haproxy/quorate-ca.pem", self.authority)
         (self.directory / "haproxy.cfg").write_text(text)
 
     def start(self):

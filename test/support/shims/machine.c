@@ -94,11 +94,12 @@ int timerfd_settime(int timer, int flags, const struct itimerspec* due, struct i
   return real(timer, flags, &setting, old);
 }
 
+/* It sleeps in slices, so that a hung disk can recover. */
 static void wait_for_disk(void) {
-  const int64_t micros = control->sync_takes_us;
-  if (micros > 0) {
-    const struct timespec pause = {micros / 1000000, micros % 1000000 * 1000};
-    nanosleep(&pause, NULL);
+  enum { kSliceMicros = 250000 };
+  for (int64_t waited = 0, left; (left = control->sync_takes_us - waited) > 0;
+       waited += kSliceMicros) {
+    usleep(left < kSliceMicros ? (useconds_t)left : kSliceMicros);
   }
 }
 
