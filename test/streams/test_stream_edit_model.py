@@ -8,6 +8,7 @@ import dataclasses
 import datetime
 import itertools
 import random
+import re
 import sys
 import types
 
@@ -24,6 +25,7 @@ pytestmark = NEEDS_ENGINE
 assert client and cluster  # fixtures
 
 ROW = {"user": str, "shop": str, "amount": int}
+ROW_KEYS = ("user", "shop")
 WINDOW_SECONDS = 5
 # Users and shops have the same names, so a step with the wrong key would find state.
 KEYS = {
@@ -34,6 +36,45 @@ KEYS = {
     "f(shop)": lambda row: row["shop"],
 }
 REWRITTEN_KEYS = {"f(user)": "g(user)", "g(user)": "f(user)"}
+# The ways in which a job may compute the columns user and shop. Each has the variants 0 and 1.
+ORIGINS = ("lookup", "zone", "map", "order")
+TABLES = """CREATE TABLE names0 AS FROM (VALUES ('1', '1'), ('2', '2'), ('3', '3')) t(id, name);
+CREATE TABLE names1 AS FROM (VALUES ('1', '2'), ('2', '3'), ('3', '1')) t(id, name);
+"""
+
+
+def with_origin(rows, origin, variant):
+    """Variant 1 rotates the names in SQL, and swaps user and shop in Python."""
+    names = ["shop", "user"] if variant else ["user", "shop"]
+    order = dict.fromkeys(names)
+    if origin == "map":
+        return rows.map(lambda row: {**row, "user": row[names[0]], "shop": row[names[1]]})
+    if origin == "order":
+        return rows.map(lambda row: {**row, **dict(zip(ROW_KEYS, [row[one] for one in order]))})
+    if origin == "lookup":
+        query = (
+            'SELECT r.* REPLACE (u.name AS "user", s.name AS shop) FROM {} AS r '
+            f'JOIN names{variant} u ON u.id = r."user" JOIN names{variant} s ON s.id = r.shop'
+        )
+    else:
+        shift = f"hour(timezone('UTC', \"at\")) - {BEGIN.hour} - 1"
+        values = [f'(("{one}"::INT + {shift}) % 3 + 1)::VARCHAR AS "{one}"' for one in ROW_KEYS]
+        query = f"SELECT * REPLACE ({', '.join(values)}) FROM {{}}"
+    return rows._of(query.format, rows.columns, True)
+
+
+def apply_origin(row, origin):
+    """The model of variant 1. Variant 0 changes nothing."""
+    if origin in ("map", "order"):
+        return {**row, "user": row["shop"], "shop": row["user"]}
+    return {**row, **{one: str(int(row[one]) % 3 + 1) for one in ROW_KEYS}}
+
+
+class JobWithPrelude(streams.Job):
+    prelude = ""
+
+    def sql(self):
+        return self.prelude + super().sql()
 
 
 def summing(weight):
@@ -64,6 +105,7 @@ class Step:
     name: str = None
     state: dict = dataclasses.field(default_factory=dict)
     waiting: list = dataclasses.field(default_factory=list)
+    identity: int = dataclasses.field(default_factory=itertools.count().__next__)
 
     def run(self, rows, watermark):
         """Returns the new rows of a keyed function, or all current rows of an aggregate."""
@@ -90,6 +132,7 @@ class Step:
 class Model:
     steps: list
     sources: list
+    origins: dict = dataclasses.field(default_factory=dict)  # the variant of each
     minimum: int = 0
     filter_kind: str = None
     factor: int = None
@@ -99,13 +142,16 @@ class Model:
     output: list = dataclasses.field(default_factory=list)
 
     def job(self, name):
-        job = streams.Job(name)
+        job = JobWithPrelude(name)
+        job.prelude = TABLES + "SET TimeZone = 'Etc/GMT-1';" * self.origins.get("zone", 0)
         columns = {**{f"field{n}": int for n in range(self.fields)}, **ROW, "at": datetime.datetime}
         rows, *others = (
             job.source(name + source, columns, time="at", connector="stream")
             for source in self.sources
         )
         rows = rows.union(*others) if others else rows
+        for origin, variant in self.origins.items():
+            rows = with_origin(rows, origin, variant)
         minimum, factor = self.minimum, self.factor
         if self.filter_kind == "SQL":
             rows = rows.filter(f"amount >= {minimum}")
@@ -126,7 +172,17 @@ class Model:
         rows.sink(f"{name}_out{self.sink}", connector="stream", stream=f"{name}_out")
         return job
 
+    def code_before_steps(self):
+        """Returns, for each step, everything before it that may decide its key."""
+        code, found = [self.origins, self.factor], {}
+        for step in self.steps:
+            found[step.identity] = list(code)
+            code.append((step.kind, step.key, step.weight))
+        return found
+
     def run(self, rows, watermark):
+        for origin, variant in self.origins.items():
+            rows = [apply_origin(row, origin) if variant else row for row in rows]
         rows = [
             {**row, "amount": row["amount"] * (self.factor or 1)}
             for row in rows
@@ -141,7 +197,8 @@ class Model:
 
 class Editor:
     """Each edit changes the model. It returns the options of a submission that must be accepted,
-    or else whether the edit may be accepted. It returns None if it does not apply to the job."""
+    or else whether the edit may be accepted. It returns None if it does not apply to the job. If
+    the code before a step has changed, the submission also needs the suggested --keep-state."""
 
     def __init__(self, chance):
         self.chance, self.numbers = chance, itertools.count(1)
@@ -155,9 +212,10 @@ class Editor:
             self.chance.choice([None, f"s{number}"]),
         )
 
-    def new_model(self):
+    def new_model(self, seed):
+        origins = {origin: 0 for bit, origin in enumerate(ORIGINS) if not seed >> bit & 1}
         steps = [self.new_step([summing, counting]) for _ in range(self.chance.randrange(3))]
-        return Model([*steps, self.new_step([summing, "total", "window"])], ["_a"])
+        return Model([*steps, self.new_step([summing, "total", "window"])], ["_a"], origins)
 
     def step_of(self, model, is_wanted):
         return self.chance.choice([*filter(is_wanted, model.steps)] or [None])
@@ -170,6 +228,25 @@ class Editor:
     def edit_map(self, model):
         model.factor = self.chance.choice([None, 2, 3])
         return {}
+
+    @staticmethod
+    def switch_variant(model, origin):
+        if origin not in model.origins:
+            return None
+        model.origins[origin] ^= 1
+        return {}
+
+    def edit_fixed_table(self, model):
+        return self.switch_variant(model, "lookup")
+
+    def edit_time_zone(self, model):
+        return self.switch_variant(model, "zone")
+
+    def edit_key_in_map(self, model):
+        return self.switch_variant(model, "map")
+
+    def edit_order_of_dict(self, model):
+        return self.switch_variant(model, "order")
 
     def edit_field(self, model):
         model.fields += 1
@@ -282,11 +359,29 @@ def send_and_check(client, job, model, chance, turn):
     wait_until(has_right_rows)
 
 
+def submit_edit(nodes, name, model, edited, options):
+    """An edit that may change a key must be refused, and be accepted with the suggested option."""
+
+    def submit(**more):
+        edited.job(name).submit(
+            nodes, interval=0.02, state_of=name, program=str(ENGINE), **{**options, **more}
+        ).close()
+
+    before, now = model.code_before_steps(), edited.code_before_steps()
+    if all(now[step] == code for step, code in before.items()):
+        return submit()
+    with pytest.raises(streams.JobFailed) as refusal:
+        submit()
+    if not (suggested := re.search(r"--keep-state (\S+)", str(refusal.value))):
+        raise refusal.value
+    return submit(keep_state=[*options.get("keep_state", []), *suggested[1].split(",")])
+
+
 def check_random_edits(nodes, client, seed):
     """Returns how often each outcome has occurred."""
     chance, name, outcomes = random.Random(seed), f"job{seed}", collections.Counter()
     editor = Editor(chance)
-    model = editor.new_model()
+    model = editor.new_model(seed)
     job = model.job(name).submit(nodes, interval=0.02, check=False)
     send_and_check(client, job, model, chance, 0)
     for edit in chance.sample(EDITS, len(EDITS)):
@@ -299,13 +394,10 @@ def check_random_edits(nodes, client, seed):
             [(step.kind, step.key, step.name) for step in edited.steps],
         )
         try:
-            edited.job(name).submit(
-                nodes,
-                interval=0.02,
-                state_of=name,
-                program=str(ENGINE),
-                **verdict if is_allowed else {},
-            ).close()
+            if verdict is False:
+                edited.job(name).submit(nodes, state_of=name, program=str(ENGINE)).close()
+            else:
+                submit_edit(nodes, name, model, edited, verdict if is_allowed else {})
         except streams.JobFailed as refusal:
             assert not is_allowed and "cannot continue from" in str(refusal), str(refusal)
             outcomes["refused"] += 1
@@ -328,10 +420,11 @@ def nodes(tmp_path, cluster):
 
 def test_unnamed_steps_from_one_function_keep_their_state_if_they_change_places(nodes, client):
     model = Model([Step(summing, "user", 1), Step(summing, "user", 2)], ["_a"])
-    for turn in range(2):
-        with model.job("twins").submit(nodes, state_of="twins" if turn else None) as job:
-            send_and_check(client, job, model, random.Random(turn), turn)
-        model.steps.reverse()
+    with model.job("twins").submit(nodes) as job:
+        send_and_check(client, job, model, random.Random(0), 0)
+        swapped = dataclasses.replace(model, steps=model.steps[::-1])
+        submit_edit(nodes, "twins", model, swapped, {})
+        send_and_check(client, job, swapped, random.Random(1), 1)
 
 
 @pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 16), marks=pytest.mark.soak)])

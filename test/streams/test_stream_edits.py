@@ -210,6 +210,19 @@ MEANINGS = {
         "n",
         KEY,
     ),
+    "other_table": (
+        "SELECT region, max(n) FROM e JOIN $ USING (k) GROUP BY region",
+        "shops",
+        "depots",
+        KEY,
+    ),
+    "keyed_result": (
+        "WITH a AS (SELECT unnest(spread(seen, k, $)) AS r FROM e) "
+        "SELECT g, count(*) FROM (SELECT r.g AS g FROM a) GROUP BY g",
+        "k",
+        "n",
+        KEY,
+    ),
     "unnested": ("SELECT g, count(*) FROM e, unnest([k, $]) u(g) GROUP BY g", "1", "2", KEY),
     "ranged": ("SELECT g, count(*) FROM e, range($) u(g) GROUP BY g", "k", "n", KEY),
     "limited": (
@@ -241,6 +254,9 @@ CREATE TABLE e (k BIGINT, n BIGINT, seen TIMESTAMP, c BIGINT AS (k % 10),
   WITH (connector = 'stream', watermark = 'seen');
 CREATE MATERIALIZED VIEW shared AS SELECT k % 30 AS g FROM e;
 CREATE TABLE shops (k BIGINT, region VARCHAR);
+CREATE TABLE depots (k BIGINT, region VARCHAR);
+CREATE FUNCTION spread(t TIMESTAMP, k BIGINT, v BIGINT) RETURNS STRUCT(g BIGINT)[] LANGUAGE python
+  WITH (keyed = 'true') AS $$spread = lambda v, context: [{"g": v}]$$;
 CREATE VIEW computed AS SELECT c, count(*) FROM e GROUP BY c;
 CREATE VIEW expanded AS SELECT by_macro, count(*) FROM e GROUP BY by_macro;
 CREATE VIEW derived AS SELECT by_call, count(*) FROM e GROUP BY by_call;
@@ -345,6 +361,82 @@ def test_the_older_rows_of_a_new_source_are_late(cluster, client, workers, kind,
         assert submitted.status().late == 5
 
 
+@pytest.mark.parametrize("parallel", [1, 2])
+def test_a_new_window_gets_the_older_rows_of_a_new_source(cluster, client, workers, parallel):
+    def script(sources):
+        job, columns = streams.Job("cards"), {"card": str, "at": datetime.datetime}
+        rows, *others = (
+            job.source(name, columns, time="at", connector="stream") for name in sources
+        )
+        for sink, one in zip(["out", "own"], [rows.union(*others) if others else rows, *others]):
+            counts = one.window(streams.tumble(5)).aggregate(n=streams.count(), name=sink + "_n")
+            counts.sink(sink, connector="stream")
+        return job.sql()
+
+    def send(source, times):
+        rows = [{"card": "x", "at": str(BEGIN + datetime.timedelta(seconds=n))} for n in times]
+        add(client, source, rows)
+
+    def counts(sink):
+        return [int(row["n"]) for _, row in client.xrange(sink)]
+
+    edited = (
+        script("ab") + "CREATE MATERIALIZED VIEW late WITH (connector = 'stream') AS FROM b_late;"
+    )
+    with streams.SubmittedJob("cards", f"127.0.0.1:{cluster.running()[0].http}") as job:
+        send("a", range(11))
+        job.submit(script("a"), interval=0.02, parallel=parallel)
+        wait_until(lambda: counts("out") == [5, 5])
+        send("b", range(6))
+        job.submit(edited, interval=0.02, parallel=parallel, state_of="cards")
+        wait_until(lambda: counts("own") == [5] and client.xlen("late") == 6)
+        job.submit(edited, interval=0.02, parallel=parallel, state_of="cards")  # still catching up
+        send("b", range(6, 16))
+        send("a", [15])
+        wait_until(lambda: len(counts("own")) == len(counts("out")) == 3)
+        assert (counts("own"), counts("out")) == ([5, 5, 5], [5, 5, 6])
+        wait_until(lambda: client.xlen("late") == 10)
+
+
+def test_a_script_of_the_previous_release_accepts_only_its_own_program(cluster, client, workers):
+    """That release wrote no fingerprints that cover the order of a dict."""
+
+    def program(column):
+        job, columns = streams.Job("cards"), {column: "k", "amount": "amount"}
+        rows = job.source("sales", {"user": str, "shop": str, "amount": int}, connector="stream")
+        rows = rows.map(
+            lambda row: {new: row[old] for old, new in columns.items()}, {"k": str, "amount": int}
+        )
+        rows.key_by("k").aggregate(n=streams.count(), name="sums").sink("out", connector="stream")
+        return job
+
+    nodes = f"127.0.0.1:{cluster.running()[0].http}"
+    old_script, removed = re.subn("# with the order of dicts: .*\n", "", program("user").sql())
+    assert removed == 1
+    with streams.SubmittedJob("cards", nodes) as job:
+        add(client, "sales", [{"user": "a", "shop": "b", "amount": 1}])
+        job.submit(old_script, interval=0.02)
+        wait_until(lambda: client.xlen("out") == 1)
+    with pytest.raises(streams.JobFailed, match="--keep-state sums"):
+        program("shop").submit(nodes, state_of="cards", program=str(ENGINE))
+    program("user").submit(nodes, state_of="cards", program=str(ENGINE)).close()
+
+
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="lazy imports need Python 3.15")
+def test_a_step_may_use_a_lazy_import(tmp_path):
+    (tmp_path / "job.py").write_text("""
+lazy import json
+lazy import urllib.parse
+lazy from fractions import Fraction
+from quorate._shipping import LOADER, source_of
+def step(text): return json.dumps(urllib.parse.quote(str(Fraction(text))))
+first = source_of(step)
+exec(LOADER)
+assert eval(first[0])("2/4") == step("2/4") == '"1/2"' and source_of(step) == first""")
+    environment = {"PYTHONPATH": str(ROOT / "clients/python")}
+    subprocess.run([sys.executable, tmp_path / "job.py"], env=environment, check=True)
+
+
 def test_the_fingerprint_of_a_function_is_the_same_in_every_python(tmp_path):
     """Checkpoints contain these fingerprints. QUORATE_PYTHONS may name further interpreters."""
     (tmp_path / "job.py").write_text("""
@@ -357,9 +449,9 @@ def key(row, first=operator.itemgetter(0), *, width=3):
     'A docstring.'
     for name, value in [(one, row[one]) for one in row if one in SHOPS]:
         yield f"{first(name)!r:>{width}}{value[1:]}", WORD, DAY, lambda: None
-print(source_of(key)[1])""")
+print(*source_of(key)[1:])""")
     for seed, python in enumerate([sys.executable] * 2 + os.getenv("QUORATE_PYTHONS", "").split()):
-        assert "7952b3bc470a\n" == subprocess.check_output(
+        assert "7952b3bc470a 7952b3bc470a\n" == subprocess.check_output(
             [python, tmp_path / "job.py"],
             text=True,
             env={"PYTHONPATH": str(ROOT / "clients/python"), "PYTHONHASHSEED": str(seed)},

@@ -50,25 +50,31 @@ def _step_load(name, *lines):
 """
 
 
-def source_of(function: Any) -> tuple[str, str]:
+def source_of(function: Any) -> tuple[str, str, str]:
     """Returns an expression that evaluates to a copy of the function, in a module with LOADER, and
-    a fingerprint of its code and its values. Checkpoints store the fingerprint, so it must not
-    depend on the version of Python, nor on the function's name, layout or place."""
+    two fingerprints of its code and its values. Only the second covers the order of each dict.
+    Checkpoints store the fingerprints, so they must not depend on the version of Python, nor on the
+    function's name, layout or place."""
     is_named = isinstance(function, types.FunctionType) and function.__name__.isidentifier()
     name = function.__name__ if is_named else "_function"
     module = Module()
     module.add(name, function)
     source = f"_step_load({name!r},\n" + "".join(f"    {line!r},\n" for line in module.lines) + ")"
-    contents = _canonical((module.contents.pop(name), module.contents))
-    return source, hashlib.sha256(contents.encode()).hexdigest()[:12]
+    own = module.contents.pop(name)
+    contents = (own, dict(sorted(module.contents.items())))
+    unordered, ordered = (
+        hashlib.sha256(_canonical(contents, keeps_order).encode()).hexdigest()[:12]
+        for keeps_order in (False, True)
+    )
+    return source, unordered, ordered
 
 
-def _canonical(value: Any, parents: tuple[int, ...] = ()) -> str:
+def _canonical(value: Any, keeps_order: bool, parents: tuple[int, ...] = ()) -> str:
     """Returns a text for a value or a syntax tree. Unlike those of pickle and ast.dump(), it is the
     same in every process and version of Python."""
 
     def each(items: Any) -> list[str]:
-        return [_canonical(one, (*parents, id(value))) for one in items]
+        return [_canonical(one, keeps_order, (*parents, id(value))) for one in items]
 
     if value is None or value is ... or type(value) in (str, bytes, int, bool, float, complex):
         return ascii(value)
@@ -89,8 +95,10 @@ def _canonical(value: Any, parents: tuple[int, ...] = ()) -> str:
         parts = each([value.utcoffset(None), value.tzname(None)])
     elif isinstance(value, ast.AST):
         parts = [value.__class__.__name__, *each(_fields_of(value))]
-    elif isinstance(value, (Mapping, set, frozenset)):
-        parts = sorted(each(value.items() if isinstance(value, Mapping) else value))
+    elif isinstance(value, Mapping):
+        parts = each(value.items()) if keeps_order else sorted(each(value.items()))
+    elif isinstance(value, (set, frozenset)):
+        parts = sorted(each(value))
     elif isinstance(value, (list, tuple)):
         parts = each(value)
     else:
@@ -125,6 +133,11 @@ def _globals_of(code: types.CodeType) -> list[str]:
         for one in dis.get_instructions(each)
         if one.opname in ("LOAD_GLOBAL", "LOAD_NAME")
     ]
+
+
+def _resolved(value: Any) -> Any:
+    """A name from `lazy import` holds a placeholder until the program first uses it."""
+    return value.resolve() if type(value) is getattr(types, "LazyImportType", None) else value
 
 
 def _mark_of(code: types.CodeType) -> tuple[Any, ...]:
@@ -227,7 +240,7 @@ class Module:
                 "call it from a module that the workers have"
             )
         used = {
-            one: function.__globals__[one]
+            one: _resolved(function.__globals__[one])
             for one in _globals_of(code)
             if one in function.__globals__
         }

@@ -240,6 +240,7 @@ class _Code:
     source: str
     label: str  # names the step in errors and in the status: "map parse (sales.py:12)"
     fingerprint: str  # lets the engine notice that an edit has changed a key: "key_by#1f3a"
+    ordered_fingerprint: str  # the same, but it also depends on the order of each dict
 
 
 def _code_of(step: str, function: Any) -> _Code:
@@ -252,8 +253,9 @@ def _code_of(step: str, function: Any) -> _Code:
     name = getattr(function, "__name__", "")
     method = "key_by" if "key" in step else step
     label = method + (f" {name}" if name.isidentifier() else "")
-    source, fingerprint = source_of(function)
-    return _Code(step, source, f"{label} ({place})".replace("'", ""), f"{method}#{fingerprint}")
+    source, *fingerprints = source_of(function)
+    label = f"{label} ({place})".replace("'", "")
+    return _Code(step, source, label, *(f"{method}#{one}" for one in fingerprints))
 
 
 @dataclass(frozen=True, eq=False)
@@ -589,6 +591,7 @@ class Job:
         lines = "".join(f"    {one}\n" for one in body)
         source = (
             f"# fingerprints: {' '.join(code.fingerprint for code in codes)}\n"
+            f"# with the order of dicts: {' '.join(code.ordered_fingerprint for code in codes)}\n"
             f"{_HELPERS}{calls}def {name}(row, other=None):\n{lines}"
         )
         quote = "$python$"

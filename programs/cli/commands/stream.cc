@@ -411,6 +411,8 @@ const Command kStreamCommands[] = {
      "Example:\n  quorate stream status clicks",
      kJobStatusFlags, 1, 1, stream_status},
     {"cancel", "JOB", "End a job. Its last checkpoint stays until the job is removed.",
+     "The job may still call its Python functions for a few seconds after the command has\n"
+     "returned, but it completes no further checkpoint.\n"
      "For a job in Flink, the command waits until the savepoint is recorded.\n"
      "Example:\n  quorate stream cancel clicks",
      kJobCancelFlags, 1, 1, cancel_job},

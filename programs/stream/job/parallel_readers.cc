@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "programs/stream/job/restore.h"
+
 namespace quorate::stream {
 namespace {
 
@@ -34,6 +36,7 @@ class DataflowReader final : public ReaderTask {
       }
       RETURN_IF_ERROR(advance_watermark(dispatcher, main_dispatcher.watermark()));
     }
+    RETURN_IF_ERROR(copy_step_watermarks(main_dataflow, dataflow_));
     return dataflow_.check_source_starts(main_dataflow.has_ended());
   }
 

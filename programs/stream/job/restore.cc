@@ -2,6 +2,7 @@
 #include "programs/stream/job/restore.h"
 
 #include <algorithm>
+#include <set>
 
 #include "base/codec.h"
 #include "base/format.h"
@@ -87,28 +88,58 @@ bool has_late_rows(const kernel::PlanNode& node) {
          (node.kind != kJoin && std::ranges::any_of(node.windows, &kernel::WindowSpec::is_timed));
 }
 
+// Returns the watermarks of the steps for which a row of this source can be late.
+std::set<Time> step_watermarks(Dataflow& dataflow, const std::string& source) {
+  std::set<Time> watermarks;
+  if (dataflow.plan().tables().at(source).event_time.empty()) {
+    return watermarks;
+  }
+  for (const ActiveQuery& query : dataflow.queries()) {
+    for (size_t i = 0; i < query.plan->nodes.size(); ++i) {
+      const kernel::PlanNode& node = query.plan->nodes[i];
+      if (has_late_rows(node) && depends_on_table(dataflow.plan(), *query.plan, node, source)) {
+        watermarks.insert(query.graph->watermark_of(i));
+      }
+    }
+  }
+  return watermarks;
+}
+
 }  // namespace
 
 Status start_new_sources(const StateTransfer& transfer, Dataflow& dataflow) {
   for (auto& [name, dispatcher] : dataflow.dispatchers()) {
-    if (transfer.sources.contains(name) || dataflow.plan().tables().at(name).event_time.empty()) {
+    const std::set<Time> watermarks = step_watermarks(dataflow, name);
+    if (transfer.sources.contains(name) || watermarks.empty()) {
       continue;
     }
-    Time watermark = kernel::kBeginOfTime;
-    for (const StepTransfer& step : transfer.steps) {
-      const ActiveQuery& query = dataflow.queries()[step.query];
-      const kernel::PlanNode& node = query.plan->nodes[step.node];
-      if (has_late_rows(node) && depends_on_table(dataflow.plan(), *query.plan, node, name)) {
-        watermark = std::max(watermark, query.graph->watermark_of(step.node));
-      }
-    }
-    if (watermark == kernel::kEndOfTime) {
+    if (watermarks.contains(kernel::kEndOfTime)) {
       return Status(Code::kPreconditionFailed,
                     str_format("all rows of the new source {} would be late, because the input of "
                                "a step that reads them has ended. Start the job over",
                                name));
     }
-    RETURN_IF_ERROR(dispatcher.advance_watermark(watermark));
+    RETURN_IF_ERROR(dispatcher.advance_watermark(*watermarks.begin()));
+  }
+  return Status::success();
+}
+
+Status copy_step_watermarks(Dataflow& job, Dataflow& reader) {
+  for (auto& [name, dispatcher] : reader.dispatchers()) {
+    dispatcher.set_restored_watermark(job.dispatchers().at(name).restored_watermark());
+  }
+  for (size_t query = 0; query < reader.queries().size(); ++query) {
+    const ActiveQuery& copy = reader.queries()[query];
+    for (size_t i = 0; i < copy.plan->nodes.size(); ++i) {
+      const kernel::PlanNode& node = copy.plan->nodes[i];
+      const Time time = job.queries().at(query).graph->watermark_of(i);
+      if (!has_late_rows(node) || time == kernel::kEndOfTime) {
+        continue;
+      }
+      for (size_t input = 0; input < node.inputs.size(); ++input) {
+        RETURN_IF_ERROR(copy.graph->advance_watermark_of(i, input, time));
+      }
+    }
   }
   return Status::success();
 }
@@ -124,7 +155,15 @@ Result<CheckpointChain> restore_checkpoint(const StoredCheckpoint& checkpoint,
     }
   }
   RETURN_IF_ERROR(restore_sinks(*image, transfer, dataflow));
-  return restore_operators(checkpoint, *image, transfer, dataflow);
+  auto chain = restore_operators(checkpoint, *image, transfer, dataflow);
+  for (auto& [name, dispatcher] : dataflow.dispatchers()) {
+    std::set<Time> watermarks = step_watermarks(dataflow, name);
+    watermarks.erase(kernel::kEndOfTime);
+    if (!watermarks.empty()) {
+      dispatcher.set_restored_watermark(*watermarks.rbegin());
+    }
+  }
+  return chain;
 }
 
 }  // namespace quorate::stream

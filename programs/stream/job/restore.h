@@ -13,8 +13,11 @@ namespace quorate::stream {
 [[nodiscard]] Result<CheckpointChain> restore_checkpoint(const StoredCheckpoint& checkpoint,
                                                          const StateTransfer& transfer,
                                                          Dataflow& dataflow);
-// Gives each source without a saved position the watermark of the restored steps that it feeds. The
-// source then knows which of its older rows these steps drop, and passes them to its table T_late.
+// Gives each source without a saved position the lowest watermark of the steps that it feeds. A new
+// step thus receives all rows of the source, although a restored step drops the older ones.
 [[nodiscard]] Status start_new_sources(const StateTransfer& transfer, Dataflow& dataflow);
+// Gives the steps of a reader thread the watermarks of the restored job, which may be ahead of
+// those of the sources. REQUIRES: `reader` has read nothing.
+[[nodiscard]] Status copy_step_watermarks(Dataflow& job, Dataflow& reader);
 
 }  // namespace quorate::stream

@@ -305,15 +305,16 @@ Status SourceDispatcher::push_late(Batch& rows) {
 // Returns true if a row with this event time is late for at least one query. With sliding
 // windows, a row belongs to several windows of a query, and is late once all of them have closed.
 bool SourceDispatcher::is_late(Time time) const {
-  if (watermark_ == kernel::kBeginOfTime || time == kernel::kBeginOfTime) {
+  const Time watermark = std::max(watermark_, restored_watermark_);
+  if (watermark == kernel::kBeginOfTime || time == kernel::kBeginOfTime) {
     return false;
   }
-  if (late_row_use_.is_dropped && time < watermark_) {
+  if (late_row_use_.is_dropped && time < watermark) {
     return true;
   }
   return std::ranges::any_of(windows_, [&](const kernel::WindowSpec& window) {
     const Time rest = ((time % window.slide) + window.slide) % window.slide;
-    return time - rest + window.size <= watermark_;
+    return time - rest + window.size <= watermark;
   });
 }
 

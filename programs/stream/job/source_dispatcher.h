@@ -74,6 +74,11 @@ class SourceDispatcher {
   // Advances the watermark of the operators.
   [[nodiscard]] Status advance_watermark(Time time);
 
+  // A restored step can be ahead of a source that an edit has added. The rows before its watermark
+  // `time` then count as late, although other steps may still use them.
+  void set_restored_watermark(Time time) { restored_watermark_ = time; }
+
+  [[nodiscard]] Time restored_watermark() const { return restored_watermark_; }
   [[nodiscard]] Time watermark() const { return watermark_; }
   // Returns the watermark of the rows read so far. In a reader thread (see
   // use_external_watermark()), this watermark can be ahead of watermark(), the watermark that the
@@ -167,6 +172,7 @@ class SourceDispatcher {
   LateRowUse late_row_use_;
   Time watermark_ = kernel::kBeginOfTime;
   Time read_watermark_ = kernel::kBeginOfTime;
+  Time restored_watermark_ = kernel::kBeginOfTime;
   bool is_watermark_external_ = false;
   uint64_t last_read_sequence_ = 0;
   uint64_t rows_ = 0;

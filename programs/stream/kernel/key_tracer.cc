@@ -5,6 +5,7 @@
 
 #include "base/format.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "programs/stream/kernel/function_statement.h"
 #include "programs/stream/kernel/planner.h"
 
@@ -13,6 +14,32 @@ namespace {
 
 // A longer text is replaced by its hash, because each subquery can double the length.
 constexpr size_t kDerivationBytesMax = 200;
+constexpr char kAspectSeparator = '\x01';
+constexpr const char* kCodeAspect = "\x01 code";
+constexpr const char* kOrderAspect = "\x01 order";
+
+std::set<std::string> aspects_of(const std::string& table) {
+  return {table, table + kCodeAspect, table + kOrderAspect};
+}
+
+std::string columns_aspect_of(const std::string& source) {
+  return source.substr(0, source.find(kAspectSeparator));
+}
+
+bool is_columns_aspect(const std::string& source) { return !source.contains(kAspectSeparator); }
+
+bool has_time_zone(const duckdb::LogicalType& type) {
+  const std::string name = type.ToString();
+  return name.contains("WITH TIME ZONE") || name.contains("TIMESTAMPTZ");
+}
+
+bool depends_on_time_zone(const duckdb::Expression& expression) {
+  bool is_found = has_time_zone(expression.GetReturnType());
+  duckdb::ExpressionIterator::EnumerateChildren(expression, [&](const duckdb::Expression& child) {
+    is_found |= has_time_zone(child.GetReturnType());
+  });
+  return is_found;
+}
 
 std::string bounded_derivation(const std::string& text) {
   if (text.contains(kUnknownKeyFunction)) {
@@ -31,6 +58,16 @@ Derivations from_each(const std::set<std::string>& sources, const std::string& t
   Derivations derivations;
   for (const std::string& source : sources) {
     derivations[source] = text;
+  }
+  return derivations;
+}
+
+// Returns `columns` for the aspect of that name, and `other` for the other two.
+Derivations by_aspect(const std::set<std::string>& sources, const std::string& columns,
+                      const std::string& other) {
+  Derivations derivations;
+  for (const std::string& source : sources) {
+    derivations[source] = is_columns_aspect(source) ? columns : other;
   }
   return derivations;
 }
@@ -87,22 +124,16 @@ ColumnOrigin origin_in_union(const std::vector<std::vector<ColumnOrigin>>& input
   return origin;
 }
 
-ColumnOrigin origin_of_step(const PythonFunction& function,
-                            const std::vector<ColumnOrigin>& arguments,
-                            const std::set<std::string>& sources) {
-  ColumnOrigin row{.value = from_each(sources, "value"), .is_row = true};
-  for (const ColumnOrigin& argument : arguments) {
-    row.fields.insert(argument.fields.begin(), argument.fields.end());
-  }
+// Traces a Python step in the aspect of the columns.
+void trace_key_by(const PythonFunction& function, const std::string& source, ColumnOrigin& row) {
   if (function.fingerprints().empty() && function.option("step").contains("key_by ")) {
-    row.fields["key"] = from_each(sources, kUnknownKeyFunction);
+    row.fields["key"][source] = kUnknownKeyFunction;
   }
   for (const std::string& fingerprint : function.fingerprints()) {
     if (fingerprint.starts_with("key_by#")) {
-      row.fields["key"] = from_each(sources, fingerprint);
+      row.fields["key"][source] = fingerprint;
     }
   }
-  return row;
 }
 
 ColumnOrigin origin_of_field(const duckdb::BoundFunctionExpression& extract,
@@ -115,7 +146,14 @@ ColumnOrigin origin_of_field(const duckdb::BoundFunctionExpression& extract,
     return row;  // a step that returns its failures wraps its rows
   }
   const auto found = row.fields.find(name);
-  return {found == row.fields.end() ? from_each(sources, name) : found->second};
+  if (found != row.fields.end()) {
+    return {found->second};
+  }
+  ColumnOrigin origin;
+  for (const std::string& source : sources) {
+    origin.value[source] = is_columns_aspect(source) ? name : derivation_from(row, source);
+  }
+  return origin;
 }
 
 std::string text_with_arguments(const duckdb::Expression& expression,
@@ -132,6 +170,92 @@ std::string text_with_arguments(const duckdb::Expression& expression,
   const PythonFunction* const function = python_function_of(expression);
   return bounded_derivation(copy->ToString() +
                             (function ? "#" + std::to_string(hash64(function->source)) : ""));
+}
+
+// Returns a word such as map#1f3a for each function of the user in a step of the Python builder.
+std::vector<std::string> fingerprints_for(const PythonFunction& step, const std::string& source) {
+  constexpr std::string_view kComment = "# with the order of dicts: ";
+  std::vector<std::string> words;
+  if (source.ends_with(kCodeAspect)) {
+    words = step.fingerprints();
+  } else if (const auto lines = split(step.source, '\n');
+             lines.size() > 2 && lines[2].starts_with(kComment)) {
+    words = split_list(lines[2].substr(kComment.size()), ' ');
+  }
+  if (words.empty()) {  // an older release has written the script
+    words.emplace_back(kUnknownKeyFunction);
+  }
+  return words;
+}
+
+// Traces a step of the builder in an aspect other than the columns. Each result of a function may
+// depend on all columns of its row. The builder fuses steps, which must not affect the derivation.
+void trace_code(const PythonFunction& step, const std::vector<ColumnOrigin>& arguments,
+                const std::string& source, ColumnOrigin& row) {
+  std::set<std::string> other_inputs;
+  if (step.is_keyed()) {
+    other_inputs = {derivation_from(arguments.at(1), columns_aspect_of(source))};
+  } else if (arguments.at(0).fields.empty()) {  // the rows of a group
+    other_inputs = {derivation_from(arguments[0], source)};
+  }
+  const auto all_inputs = [&] {
+    std::set<std::string> inputs = other_inputs;
+    for (const auto& [name, field] : row.fields) {
+      inputs.insert(derivation_from({field}, source));
+    }
+    inputs.erase("_");
+    return inputs.empty() ? "_" : bounded_derivation(join(inputs, ", "));
+  };
+  for (const std::string& word : fingerprints_for(step, source)) {
+    const std::string result = bounded_derivation(str_format("{}({})", word, all_inputs()));
+    if (word.starts_with("key_by#") && word != kUnknownKeyFunction) {
+      row.fields["key"][source] = result;
+    } else if (!word.starts_with("filter#")) {
+      for (auto& [name, field] : row.fields) {
+        field[source] = result;
+      }
+      other_inputs = {result};
+    }
+    if (!row.fields.empty()) {
+      other_inputs.clear();
+    }
+  }
+  row.value[source] = all_inputs();
+}
+
+ColumnOrigin origin_of_step(const duckdb::Expression& call,
+                            const std::vector<ColumnOrigin>& arguments,
+                            const std::set<std::string>& sources) {
+  const PythonFunction& function = *python_function_of(call);
+  ColumnOrigin row{.value = from_each(sources, "value"), .is_row = true};
+  for (const ColumnOrigin& argument : arguments) {
+    row.fields.insert(argument.fields.begin(), argument.fields.end());
+  }
+  for (const std::string& source : sources) {
+    if (is_columns_aspect(source)) {
+      trace_key_by(function, source, row);
+    } else if (function.name.starts_with("_step_")) {
+      trace_code(function, arguments, source, row);
+    } else {
+      row.value[source] =
+          bounded_derivation(text_with_arguments(call, arguments, columns_aspect_of(source)) +
+                             text_with_arguments(call, arguments, source));
+      for (auto& [name, field] : row.fields) {
+        field[source] = row.value[source];
+      }
+    }
+  }
+  return row;
+}
+
+// Returns the name of a table, or the call of a table function such as read_csv().
+std::string name_of_fixed_table(const duckdb::LogicalGet& scan) {
+  if (const auto table = scan.GetTable()) {
+    return table->name.GetIdentifierName();
+  }
+  const auto text_of_value = [](const duckdb::Value& value) { return value.ToString(); };
+  return bounded_derivation(
+      str_format("{}({})", scan.GetName(), join(scan.parameters, ", ", text_of_value)));
 }
 
 // Returns the keys of a clause with one input.
@@ -174,6 +298,19 @@ std::string text_with_functions(const duckdb::Expression& expression) {
   return text;
 }
 
+KeyTracer::KeyTracer(duckdb::ClientContext& context, duckdb::LogicalOperator& plan,
+                     const std::map<std::string, ConnectorTable>& streams) {
+  for (const auto& [name, default_value] :
+       {std::pair("TimeZone", "UTC"), std::pair("Calendar", "gregorian")}) {
+    duckdb::Value value;
+    if (context.TryGetCurrentSetting(duckdb::Identifier(name), value) &&
+        value.ToString() != default_value) {
+      time_zone_ += " in " + value.ToString();
+    }
+  }
+  (void)visit(plan, streams);
+}
+
 void KeyTracer::add_keys(const duckdb::LogicalOperator& op, Derivations& keys) const {
   if (const auto found = keys_.find(&op); found != keys_.end()) {
     for (const auto& [source, text] : found->second) {
@@ -203,7 +340,7 @@ KeyTracer::Sources KeyTracer::visit(duckdb::LogicalOperator& op,
   for (const auto& child : op.children) {
     const bool is_subquery = op.type == LOGICAL_DELIM_JOIN && !inputs.empty();
     Sources own = is_subquery ? visit_subquery(op, sources, streams) : visit(*child, streams);
-    if (is_subquery || own == Sources{""}) {
+    if (is_subquery || own == aspects_of("")) {
       std::ranges::copy(child->GetColumnBindings(), std::back_inserter(looked_up));
     }
     sources.merge(own);
@@ -233,7 +370,7 @@ KeyTracer::Sources KeyTracer::visit(duckdb::LogicalOperator& op,
       origins_[columns[i]] = outer_query_.columns[i];
     }
   } else if (op.type == LOGICAL_EXPRESSION_GET) {
-    sources.insert("");
+    sources.merge(aspects_of(""));
     for (size_t i = 0; i < columns.size(); ++i) {
       origins_[columns[i]] = {from_each(sources, "col" + std::to_string(i))};
     }
@@ -285,21 +422,31 @@ void KeyTracer::trace_lookup(duckdb::LogicalOperator& op,
   }
 }
 
-// All fixed tables together count as one source without a name.
+// All fixed tables together count as one source without a name. The columns of a materialized view
+// have the aspects of the view's sources.
 KeyTracer::Sources KeyTracer::visit_scan(duckdb::LogicalGet& scan, const ConnectorTable* stream) {
   const auto columns = scan.GetColumnBindings();
-  Sources sources = {stream == nullptr ? "" : stream->name};
+  Sources sources = aspects_of(stream == nullptr ? "" : stream->name);
+  if (stream != nullptr && stream->is_view) {
+    sources = {stream->name};
+  }
   for (size_t i = 0; i < std::min(columns.size(), scan.GetColumnIds().size()); ++i) {
     const auto& index = scan.GetColumnIndex(columns[i]);
     if (index.IsVirtualColumn()) {
       continue;
     }
     const std::string name = scan.GetColumnName(index).GetIdentifierName();
-    if (stream != nullptr && stream->is_view) {
+    if (stream == nullptr) {
+      origins_[columns[i]] = {by_aspect(sources, name, name_of_fixed_table(scan))};
+    } else if (stream->is_view) {
       origins_[columns[i]] = stream->origins.at(index.GetPrimaryIndex());
     } else {
-      origins_[columns[i]] = {
-          from_each(sources, stream ? definition_of_column(*stream, name) : name)};
+      const std::string definition = definition_of_column(*stream, name);
+      std::string code = definition == name ? "_" : definition;
+      if (definition != name || has_time_zone(scan.types.at(i))) {
+        code += time_zone_;
+      }
+      origins_[columns[i]] = {by_aspect(sources, definition, code)};
     }
   }
   if (stream == nullptr) {
@@ -356,7 +503,7 @@ ColumnOrigin KeyTracer::trace(const duckdb::Expression& expression, const Source
   });
   const PythonFunction* const function = python_function_of(expression);
   if (function != nullptr && (function->is_keyed() || function->options.contains("step"))) {
-    return origin_of_step(*function, arguments, sources);
+    return origin_of_step(expression, arguments, sources);
   }
   if (const auto* const extract = as_call(expression, "struct_extract");
       extract != nullptr && arguments[0].is_row) {
@@ -369,6 +516,9 @@ ColumnOrigin KeyTracer::trace(const duckdb::Expression& expression, const Source
   ColumnOrigin origin;
   for (const std::string& source : sources) {
     origin.value[source] = text_with_arguments(expression, arguments, source);
+    if (!is_columns_aspect(source) && depends_on_time_zone(expression)) {
+      origin.value[source] += time_zone_;
+    }
   }
   for (size_t i = 0; as_call(expression, "struct_pack") != nullptr && i < arguments.size(); ++i) {
     const auto& fields = duckdb::StructType::GetChildTypes(expression.GetReturnType());

@@ -2,8 +2,17 @@
 // KeyTracer: finds out how the keys of a logical plan are computed from the columns of its sources,
 // whatever the subqueries and views in between call them. An edit must not change that.
 //
-// A step of the Python builder and a keyed function count as maps, whose code may change. Each
-// column of their rows is assumed to be the input column of that name, unless key_by() computes it.
+// Checkpoints store these derivations, so their texts must never change. Each source therefore has
+// three of them, called aspects, and a checkpoint or script that lacks one is checked by the
+// others:
+//
+//   columns  The expression over the columns of the source. A column that a Python step returns
+//            counts as the input column of that name, unless key_by() computes it.
+//   code     What else the value depends on: the Python steps that it has passed, except filters,
+//            the fixed tables in which it was looked up, and the time zone.
+//   order    The same, with fingerprints of the steps that also cover the order of each dict.
+//
+// The second and third are traced as further sources, whose names have a suffix.
 #pragma once
 
 #include <map>
@@ -22,9 +31,8 @@ namespace quorate::stream::kernel {
 class KeyTracer {
  public:
   KeyTracer() = default;
-  KeyTracer(duckdb::LogicalOperator& plan, const std::map<std::string, ConnectorTable>& streams) {
-    (void)visit(plan, streams);
-  }
+  KeyTracer(duckdb::ClientContext& context, duckdb::LogicalOperator& plan,
+            const std::map<std::string, ConnectorTable>& streams);
 
   // Adds the keys by which the clause groups or joins its rows.
   void add_keys(const duckdb::LogicalOperator& op, Derivations& keys) const;
@@ -49,6 +57,7 @@ class KeyTracer {
   [[nodiscard]] ColumnOrigin trace(const duckdb::Expression& expression,
                                    const Sources& sources) const;
 
+  std::string time_zone_;  // with the calendar, as a suffix for a derivation
   duckdb::column_binding_map_t<ColumnOrigin> origins_;
   std::map<const duckdb::LogicalOperator*, Derivations> keys_;
   OuterQuery outer_query_;  // of the subquery that is being visited

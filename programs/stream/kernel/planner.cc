@@ -132,7 +132,7 @@ std::vector<PlanNode> Planner::run(duckdb::unique_ptr<LogicalOperator> plan,
     move_conditions_into_joins(plan);
     plan->ResolveOperatorTypes();
     describer_ = StepDescriber(*plan, views);
-    tracer_ = KeyTracer(*plan, tables_);
+    tracer_ = KeyTracer(context_, *plan, tables_);
     result_properties_.origins = tracer_.origins_of(*plan);
     plan_all(*plan);
   } catch (...) {

@@ -35,6 +35,9 @@ class OperatorGraph {
   [[nodiscard]] Time watermark_of(size_t node) const {
     return operators_[node]->current_watermark();
   }
+  [[nodiscard]] Status advance_watermark_of(size_t node, size_t input, Time time) const {
+    return operators_[node]->advance_watermark(input, time);
+  }
   [[nodiscard]] uint64_t late_rows() const;
   [[nodiscard]] uint64_t null_time_rows() const;
   // Returns how many rows each operator has received and how much time it has spent since the last
