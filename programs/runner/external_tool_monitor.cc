@@ -43,7 +43,7 @@ Result<std::unique_ptr<ProcessMonitor>> ExternalToolMonitor::start(ChildOptions 
   RETURN_IF_ERROR(started);
   std::unique_ptr<ExternalToolMonitor> monitor(
       new ExternalToolMonitor(std::move(*started), std::move(on_event), process, now));
-  monitor->is_adapter_command_ = adapter->plan != nullptr;
+  monitor->is_adapter_command_ = adapter->plan != nullptr || adapter == &kPytestAdapter;
   monitor->report_path_ = report_path;
   monitor->old_reports_ = std::move(old_reports);
   monitor->reader_ =

@@ -51,7 +51,7 @@ class ExternalToolMonitor : public ProcessMonitor {
   const TestProcessSpec process_;
   const Instant started_at_;
   Instant now_;
-  bool is_adapter_command_ = false;  // an adapter built the command, not the user
+  bool is_adapter_command_ = false;  // Quorate built the command, not the user
   std::string report_path_;
   FingerprintsByPath old_reports_;
   std::unique_ptr<ReportReader> reader_;

@@ -7,6 +7,7 @@
 #include <boost/json/parse.hpp>
 #include <boost/json/serialize.hpp>
 #include <cerrno>
+#include <cstdio>
 #include <functional>
 #include <set>
 
@@ -65,12 +66,16 @@ void prepend(Environment& environment, const std::string& name, const std::strin
       value + (is_set && !old_entry->second.empty() ? separator + old_entry->second : "");
 }
 
+std::string xdist_name_of(const PytestOptions& options) {
+  return str_format("gw{}", options.number.value_or(options.slot));
+}
+
 // Returns the JSON settings for our pytest plugin, which reads them from the environment variable
 // QUORATE_PYTEST. `read_fd` and `write_fd` are the plugin's ends of the message pipes.
 json::object settings_of(const PytestOptions& options, int read_fd, int write_fd) {
   return {{"read", read_fd},
           {"write", write_fd},
-          {"worker", str_format("gw{}", options.slot)},
+          {"worker", xdist_name_of(options)},
           {"workers", options.workers},
           {"run", options.run_id},
           {"seed", std::hash<std::string>()(options.run_id) % UINT32_MAX},
@@ -132,7 +137,14 @@ std::optional<SingleProcessFallback> find_single_process_fallback(const std::str
     return std::nullopt;
   }
   return SingleProcessFallback{text_of(fallback_json, "reason"), text_of(fallback_json, "root"),
-                               "QUORATE_PYTEST_START=" + text_of(fallback_json, "start")};
+                               "QUORATE_PYTEST_START=" + text_of(fallback_json, "start"),
+                               text_of(fallback_json, "junit")};
+}
+
+bool fall_back_for_old_workers(const std::string& folder, std::string_view worker_errors) {
+  // The controller has prepared the file (quorate_controller.py).
+  return worker_errors.contains("the tests cannot run in parallel, because") &&
+         std::rename((folder + "/plain-for-old-workers").c_str(), (folder + "/plain").c_str()) == 0;
 }
 
 // Makes pytest load our plugin, which writes the results to `report_path`. Only the main pytest
@@ -162,7 +174,7 @@ Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
   environment["QUORATE_PYTEST"] = json::serialize(settings);
   // Set the variables that pytest-xdist would set. Plugins and tests rely on them, for example to
   // create a separate database for each process.
-  environment["PYTEST_XDIST_WORKER"] = str_format("gw{}", options.slot);
+  environment["PYTEST_XDIST_WORKER"] = xdist_name_of(options);
   environment["PYTEST_XDIST_WORKER_COUNT"] = std::to_string(options.workers);
   environment["PYTEST_XDIST_TESTRUNUID"] = options.run_id;
   child.inherited_fds = {read_fd, write_fd};

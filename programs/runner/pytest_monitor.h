@@ -23,6 +23,7 @@ namespace quorate::runner {
 struct PytestOptions {
   uint32_t slot = 0;
   uint32_t workers = 1;
+  std::optional<uint64_t> number;  // the N in PYTEST_XDIST_WORKER=gwN; default: the slot
   bool imports_all_files = false;  // import all test files before running any test
   size_t failures_max = 0;         // the process stops after this many failures; zero: no limit
   std::string run_id;              // unique ID of the run, shared by its workers
@@ -45,11 +46,15 @@ struct SingleProcessFallback {
   std::string reason;        // why parallel execution is unsafe; empty if the user disabled it
   std::string root;          // the directory of the project's pytest configuration, or ""
   std::string env_variable;  // "NAME=value": lets a worker compare its pytest with the client's
+  std::string junit_path;    // where pytest must write its own JUnit report, or ""
 };
 // Returns the SingleProcessFallback that our pytest plugin has saved in `folder`, or nullopt if
 // there is none.
 [[nodiscard]] std::optional<SingleProcessFallback> find_single_process_fallback(
     const std::string& folder);
+// A worker of 0.4.0 accepts fewer plugins for a parallel run than the client. If `worker_errors`
+// shows that, this function saves a SingleProcessFallback in `folder`, and returns true.
+bool fall_back_for_old_workers(const std::string& folder, std::string_view worker_errors);
 
 // Changes `environment` so that an ordinary pytest process loads our plugin from `folder`. The
 // plugin then only records the results, in the file `report_path`.

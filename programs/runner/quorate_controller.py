@@ -211,11 +211,13 @@ class Controller:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session):
-        start = {
-            "inputs": self._configure_nodes(),
-            "remote": self.is_remote,
-            **quorate_pytest.describe_environment(self.config),
-        }
+        environment = quorate_pytest.describe_environment(self.config, self.is_remote)
+        if self.is_remote:
+            reason = "workers of release 0.4.0 do not know that your plugins are safe in parallel"
+            quorate_pytest.write_plain_note(
+                self.config, "plain-for-old-workers", reason, environment
+            )
+        start = {"inputs": self._configure_nodes(), "remote": self.is_remote, **environment}
         self.pipe.send("files", files=[ascii(start), start["root"]])
         self.pipe.send("ready")
         while self.pipe.receive()["type"] != "quit":  # the client asks which logs are missing

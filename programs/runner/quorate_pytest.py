@@ -19,22 +19,31 @@ PYTEST_DONT_REWRITE: this module has no assertions, and rewriting it would slow 
 import ast
 import base64
 import collections
+import csv
+import hashlib
 import json
 import os
 import pathlib
+import re
 import shutil
 import socket
 import sys
 import tempfile
+import urllib.parse
 import zlib
 
 import pytest
 
 SETTINGS = json.loads(os.environ.pop("QUORATE_PYTEST"))
 FOLDER = os.path.dirname(os.path.abspath(__file__))
+PYTHON = f"{sys.implementation.name} {sys.version_info.major}.{sys.version_info.minor}"
 ROLE = os.environ.pop("QUORATE_PYTEST_CONTROLLER", None)
 # The controller's input for the workers.
 START = ast.literal_eval(os.environ.pop("QUORATE_PYTEST_START", "{}"))
+# The field "safe_plugins" of quorate-test.json.
+DECLARED_PLUGINS = os.environ.pop("QUORATE_PYTEST_SAFE", "").split(",")
+# The directory of the files that were sent to this worker, if a set-up command has run there.
+SET_UP_FOLDER = os.environ.pop("QUORATE_SET_UP", None)
 
 if ROLE is not None:
     from quorate_controller import Controller
@@ -63,15 +72,29 @@ SAFE_PLUGINS = {
     "syrupy",
     "xdist",
 }
-# The hooks that a project may implement. They see neither the whole session nor any result.
+# The hooks that any plugin may implement. They see neither the whole session nor any result.
 SAFE_HOOKS = {
     "pytest_" + name
     for name in """
     addhooks addoption assertrepr_compare collect_directory collect_file collection_modifyitems
     configure fixture_post_finalizer fixture_setup generate_tests ignore_collect itemcollected
-    make_parametrize_id markeval_namespace pycollect_makeitem pycollect_makemodule pyfunc_call
-    report_header runtest_call runtest_setup runtest_teardown""".split()
+    load_initial_conftests make_parametrize_id markeval_namespace pycollect_makeitem
+    pycollect_makemodule pyfunc_call report_header runtest_call runtest_setup runtest_teardown
+    xdist_setupnodes""".split()
 }
+# The plugins that were checked to be safe with these further hooks. Most of them register more
+# hooks when an option turns their reports on, and the tests then run in one process.
+CHECKED_HOOKS = {
+    "ctrf": {"pytest_unconfigure"},
+    "langsmith": {"pytest_report_teststatus"},
+    "pytest_env": set(),
+    "pytest_jsonreport": {"pytest_unconfigure"},
+    "pytest_split": {"pytest_cmdline_main"},
+}
+# Tests do not use these packages, and their versions differ between otherwise equal environments.
+INSTALLERS = ("pip", "uv")
+# The exit code with which a single pytest process makes its worker leave the run.
+CANNOT_START = 127
 
 
 def _restore_paths():
@@ -85,9 +108,101 @@ def _restore_paths():
 
 
 _restore_paths()
+# Both are read before the project's own code can change them.
+IMPORT_PATHS = [os.path.abspath(path) for path in sys.path]
+PYTHONPATH = [os.path.abspath(path) for path in os.getenv("PYTHONPATH", "").split(":") if path]
 
 
-def describe_environment(config):
+def normalized(name):
+    return re.sub(r"[-_.]+", "-", name).lower()
+
+
+def is_below(path, folder):
+    return folder is not None and f"{path}/".startswith(f"{folder}/")
+
+
+def bytes_of(path):
+    try:
+        with open(path, "rb") as file:
+            return file.read()
+    except OSError:
+        return b""
+
+
+def lines_of(path):
+    return bytes_of(path).decode(errors="replace").splitlines()
+
+
+def digest_of(value):
+    content = value if isinstance(value, bytes) else ascii(value).encode()
+    return hashlib.sha256(content).hexdigest()[:12]
+
+
+class Installation:
+    """The code that tests can import from outside the project. Each pytest process on a worker
+    looks at it, so this class reads the metadata directly, which is faster than importlib."""
+
+    def __init__(self, config):
+        self.project = str(config.rootpath) if config.inipath else os.getcwd()
+        self.packages = {}  # by name: the version, and a digest of the files if they are comparable
+        self.set_up_packages = set()
+        self.folders = set(PYTHONPATH)  # with modules that are used in place
+        for path in IMPORT_PATHS:
+            if path == os.getcwd() or not os.access(path, os.R_OK) or not os.path.isdir(path):
+                continue
+            for entry in sorted(os.listdir(path)):
+                self._add(path, entry)
+
+    def describe(self):
+        outside = [path for path in sorted(self.folders) if not is_below(path, self.project)]
+        folders = {path: self.digest_of_folder(path) for path in outside}
+        return {"python": PYTHON, "packages": self.packages, "folders": folders}
+
+    def digest_of_folder(self, folder):
+        """Covers the modules, except those of the project and of virtual environments."""
+        digests = []
+        for parent, children, files in os.walk(folder):
+            if is_below(parent, self.project) or {"pyvenv.cfg", "CACHEDIR.TAG"} & set(files):
+                children.clear()
+                continue
+            children[:] = [name for name in children if name.isidentifier()]
+            paths = [os.path.join(parent, name) for name in files if name.endswith((".py", ".so"))]
+            digests += [(path, digest_of(bytes_of(path))) for path in paths]
+        return digest_of([*sorted(digests), bytes_of(folder)])  # `folder` may be a zip file
+
+    def _add(self, path, entry):
+        stem, suffix = os.path.splitext(entry)
+        name, version, *_ = *stem.split("-"), ""
+        name = normalized(name)
+        if suffix == ".pth":
+            lines = [line for line in lines_of(f"{path}/{entry}") if line.startswith("/")]
+            self.folders.update(map(os.path.abspath, lines))
+        elif suffix in (".dist-info", ".egg-info") and version and name not in self.packages:
+            self.packages[name] = version + self._describe_files(path, entry)
+            if is_below(path, SET_UP_FOLDER):
+                self.set_up_packages.add(name)
+
+    def _describe_files(self, path, entry):
+        """A version does not identify the code of a package that was built from a local path."""
+        metadata = f"{path}/{entry}"
+        origin = json.loads(bytes_of(f"{metadata}/direct_url.json") or "{}")
+        if origin.get("dir_info", {}).get("editable"):
+            folder = urllib.parse.unquote(urllib.parse.urlsplit(origin["url"]).path)
+            self.folders.add(folder)
+            return f" (editable, in {folder})"
+        is_local = bool(origin) and lines_of(f"{metadata}/INSTALLER") != ["conda"]
+        # The compiled files of a published package differ between platforms.
+        if not is_local and b"Root-Is-Purelib: true" not in bytes_of(f"{metadata}/WHEEL"):
+            return ""
+        digests = [
+            (row[0], digest_of(bytes_of(f"{path}/{row[0]}")) if is_local else row[1])
+            for row in csv.reader(lines_of(f"{metadata}/RECORD"))
+            if row[1:] and not row[0].startswith(("../", "bin/", entry)) and ".pyc" not in row[0]
+        ]
+        return f" (files {digest_of(sorted(digests))})" if digests else ""
+
+
+def describe_environment(config, is_remote):
     """Returns what refuse_other_environment() compares, and the folder of the configuration."""
     plugins = config.pluginmanager
     is_in_project = sys.prefix.startswith(f"{config.rootpath}/")
@@ -96,32 +211,87 @@ def describe_environment(config):
         "prefix": sys.prefix if is_in_project else "",
         "plugins": [plugins.get_name(each) for each, _ in plugins.list_plugin_distinfo()],
         "root": str(config.rootpath) if config.inipath else "",
+        **(Installation(config).describe() if is_remote else {}),
     }
 
 
-def refuse_other_environment(plugins):
-    """Rejects a pytest that differs from the client's: it might skip tests or checks."""
-    here = f"quorate: this worker has pytest {pytest.__version__} in {sys.prefix}, but"
-    if START.get("version", pytest.__version__) != pytest.__version__:
-        raise pytest.UsageError(f"{here} the client has {START['version']}")
-    if START.get("prefix", "") not in ("", sys.prefix):
+def find_differences(config):
+    """Yields what differs from the client's installation, and was not made by the set-up."""
+    here, plugins = Installation(config), config.pluginmanager
+    for folder, digest in START.get("folders", {}).items():
+        if not is_below(folder, SET_UP_FOLDER) and here.digest_of_folder(folder) != digest:
+            yield f"the modules in {folder} are missing or differ from the client's"
+    is_set_up = is_below(sys.prefix, SET_UP_FOLDER)
+    for name, version in START.get("packages", {}).items():
+        found = here.packages.get(name)
+        if found == version or name in INSTALLERS or name in here.set_up_packages:
+            continue
+        if found is not None or not is_set_up:
+            yield f"{name} is {found or 'missing'} here, but {version} on the client"
+    missing = [name for name in START["plugins"] if not plugins.has_plugin(name)]
+    if missing and not is_set_up:
+        yield f"this worker lacks the plugins {', '.join(missing)}"
+    for plugin, distribution in plugins.list_plugin_distinfo():
+        name = plugins.get_name(plugin)
+        is_expected = normalized(distribution.project_name) in here.set_up_packages
+        if name not in START["plugins"] and not is_expected:
+            yield f"the client lacks the plugin {distribution.project_name} (or pass -p no:{name})"
+    if "packages" not in START and START["version"] != pytest.__version__:  # a client of 0.4.0
+        yield f"pytest is {pytest.__version__} here, but {START['version']} on the client"
+
+
+def refuse_other_environment(config):
+    """Rejects an installation that differs from the client's: other code would be tested."""
+    if "QUORATE_WORKER" not in os.environ or "plugins" not in START:
+        return
+    if START.get("python", PYTHON) != PYTHON:
         raise pytest.UsageError(
-            f"{here} the client uses {START['prefix']}; a set-up command "
-            "in quorate-test.json can create that on the workers"
+            f"quorate: this worker runs pytest with {PYTHON} ({sys.executable}), but the client "
+            f"uses {START['python']}. Install that version on the worker, and select it with "
+            "--python, or in the set-up command of quorate-test.json"
         )
-    missing = [name for name in START.get("plugins", []) if not plugins.has_plugin(name)]
-    if missing:
-        raise pytest.UsageError(f"{here} not the client's plugins {', '.join(missing)}")
+    differences = list(find_differences(config))
+    if START["prefix"] not in ("", sys.prefix):
+        differences = [f"the client uses {START['prefix']}"]
+    if differences:
+        shown = differences[:10] + [f"and {len(differences) - 10} more"] * (len(differences) > 10)
+        raise pytest.UsageError(
+            f"quorate: the Python environment of this worker, {sys.prefix}, differs from the "
+            "client's:\n  " + "\n  ".join(shown) + "\nInstall the same code on the worker, or use "
+            "a virtual environment in the project, and let a set-up command in quorate-test.json "
+            "create it on the workers"
+        )
+
+
+def write_plain_note(config, name, reason, environment):
+    """Saves what Quorate needs to run one plain pytest: see SingleProcessFallback."""
+    junit = os.path.expanduser(os.path.expandvars(getattr(config.option, "xmlpath", None) or ""))
+    note = {
+        "reason": reason,
+        "root": environment["root"],
+        "start": ascii(environment),
+        "junit": junit and os.path.abspath(junit),
+    }
+    draft = pathlib.Path(FOLDER, f"{name}.{os.getpid()}")
+    draft.write_text(json.dumps(note), encoding="utf-8")
+    draft.replace(draft.with_name(name))
 
 
 def leave_for_plain_run(config, reason):
     """Ends this process, and leaves a note that makes Quorate run one plain pytest instead."""
-    environment = describe_environment(config)
-    note = {"reason": reason, "root": environment["root"], "start": ascii(environment)}
-    draft = pathlib.Path(FOLDER, f"plain.{os.getpid()}")
-    draft.write_text(json.dumps(note), encoding="utf-8")
-    draft.replace(draft.with_name("plain"))
+    is_remote = "cluster" in (ROLE or "") or START.get("remote")
+    write_plain_note(config, "plain", reason, describe_environment(config, is_remote))
     raise pytest.UsageError(f"quorate: the tests cannot run in parallel, because {reason}")
+
+
+def is_safe_plugin(module, files):
+    """`files` has the hooks of an installed plugin, by file. A plugin that asks whether it runs in
+    parallel may turn its checks off, as pytest-benchmark does, whatever its hooks are."""
+    if not set().union(*files.values()) <= SAFE_HOOKS | CHECKED_HOOKS.get(module, set()):
+        return False
+    return module in CHECKED_HOOKS or not any(
+        re.search(b"(?i)xdist|workerinput", bytes_of(file)) for file in files
+    )
 
 
 def check_hooks(config):
@@ -134,33 +304,46 @@ def check_hooks(config):
         )
         for plugin, distribution in plugins.list_plugin_distinfo()
     }
-    hooks = collections.defaultdict(set)  # by module and file
+    hooks = collections.defaultdict(lambda: collections.defaultdict(set))  # by module and file
     for name, hook in vars(plugins.hook).items():
         for each in hook.get_hookimpls() if name.startswith("pytest_") else []:
             module = getattr(each.function, "__module__", None) or each.plugin_name
             file = getattr(getattr(each.function, "__code__", None), "co_filename", module)
-            hooks[module.partition(".")[0], file].add(name)
-    for (module, file), names in sorted(hooks.items()):
-        if module in SAFE_PLUGINS:
-            continue
-        if module in installed:
-            project, entry_point = installed[module]
-            leave_for_plain_run(
-                config,
-                f"the plugin {project} is not known to be safe in parallel; if the tests "
-                f"do not need it, pass -p no:{entry_point}",
-            )
-        # A file that collects the output of pytest-xdist's workers is written for parallel runs.
-        is_parallel = "pytest_testnodedown" in names and not names & {
-            "pytest_collection",
-            "pytest_runtestloop",
-        }
-        if names - SAFE_HOOKS and not is_parallel:
-            leave_for_plain_run(
-                config,
-                f"the hook {min(names - SAFE_HOOKS)} in {os.path.relpath(file)} is not "
-                "known to be safe in parallel",
-            )
+            hooks[module.partition(".")[0]][file].add(name)
+    modules = sorted(hooks.keys() - SAFE_PLUGINS)
+    unsafe = [
+        installed[module]
+        for module in modules
+        if module in installed
+        and not set(map(normalized, installed[module])) & set(map(normalized, DECLARED_PLUGINS))
+        and not is_safe_plugin(module, hooks[module])
+    ]
+    if unsafe:
+        projects, entry_points = zip(*unsafe)
+        subject = "the plugins {} are" if unsafe[1:] else "the plugin {} is"
+        leave_for_plain_run(
+            config,
+            f"{subject.format(', '.join(projects))} not known to be safe in parallel; pass "
+            f"-p no:{' -p no:'.join(entry_points)}, or list a plugin that works with pytest-xdist "
+            'under "safe_plugins" in quorate-test.json',
+        )
+    for module in modules:
+        for file, names in sorted(hooks[module].items()) if module not in installed else []:
+            check_project_hooks(config, file, names)
+
+
+def check_project_hooks(config, file, names):
+    # A file that collects the output of pytest-xdist's workers is written for parallel runs.
+    is_parallel = "pytest_testnodedown" in names and not names & {
+        "pytest_collection",
+        "pytest_runtestloop",
+    }
+    if names - SAFE_HOOKS and not is_parallel:
+        leave_for_plain_run(
+            config,
+            f"the hook {min(names - SAFE_HOOKS)} in {os.path.relpath(file)} is not "
+            "known to be safe in parallel",
+        )
 
 
 class Pipe:
@@ -370,7 +553,7 @@ class Worker:
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config):
         """pytest-cov erases data files when it starts, so each process needs its own folder."""
-        refuse_other_environment(early_config.pluginmanager)
+        refuse_other_environment(early_config)
         if getattr(early_config.known_args_namespace, "cov_source", None):
             self.log.coverage = tempfile.mkdtemp(prefix="coverage-", dir=FOLDER)
             os.environ["COVERAGE_FILE"] = os.path.join(self.log.coverage, ".coverage")
@@ -681,7 +864,11 @@ class Observer:
             print(json.dumps({"type": kind, **fields}), file=self.file, flush=True)
 
     def pytest_load_initial_conftests(self, early_config):
-        refuse_other_environment(early_config.pluginmanager)
+        try:
+            refuse_other_environment(early_config)
+        except pytest.UsageError as error:
+            print(error, file=sys.stderr)
+            sys.exit(CANNOT_START)
 
     def pytest_collectreport(self, report):
         if not report.passed:

@@ -9,6 +9,7 @@
 #include "programs/runner/plan/run_verdict.h"
 #include "programs/runner/plan/verdict.h"
 #include "programs/worker/result_text.h"
+#include "programs/worker/test_environment.h"
 
 namespace quorate::worker {
 
@@ -179,8 +180,10 @@ runner::LaunchSpec AssignedBatch::with_run_settings(runner::LaunchSpec command) 
   const bool is_pytest = !run_payload_.pytest_command.empty() || command.adapter == "pytest";
   for (const std::string& variable : environment_to_send(is_pytest ? "all" : "none")) {
     const std::string name = variable.substr(0, variable.find('=') + 1);
-    if (std::ranges::none_of(variables,
-                             [&name](const auto& line) { return line.starts_with(name); })) {
+    const bool is_kept =
+        run_payload_.uses_worker_home && is_worker_variable(name.substr(0, name.size() - 1));
+    if (!is_kept && std::ranges::none_of(
+                        variables, [&name](const auto& line) { return line.starts_with(name); })) {
       command.environment_modifications.push_back(name + "unset:");
     }
   }

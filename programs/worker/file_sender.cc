@@ -82,10 +82,11 @@ namespace {
 constexpr std::string_view kContentsPrefix = "contents ";
 constexpr std::string_view kEndedPrefix = "ended ";
 // At the end of a run, the client asks each worker to end its pytest sessions, with this socket
-// timeout. It is short so that a dead worker is detected quickly. Tearing down fixtures can take
-// much longer, so the client waits up to kEndSessionsWaitsMax timeouts for the response.
+// timeout. It is short so that a dead worker is detected quickly. A worker of 0.4.0 responds only
+// after the teardown, so the client waits up to kEndSessionsWaitsMax timeouts for the response.
 constexpr Duration kEndSessionsTimeout = Duration::seconds(5);
 constexpr int kEndSessionsWaitsMax = 8;
+constexpr Duration kExitPollInterval = Duration::millis(50);
 constexpr Duration kArtifactFetchTimeout = Duration::seconds(30);
 constexpr size_t kUploadMessageBytesMax = 4 * 1024 * 1024;
 constexpr int kUploadTriesMax = 20;
@@ -116,6 +117,29 @@ void FileSender::start_upload(const std::string& address, const std::string& att
     threads_.emplace_back(
         [this, address, run = run_number_of(attempt)] { upload_loop(address, run); });
   }
+}
+
+std::set<std::string> FileSender::wait_for_pytest(const std::function<bool()>& should_stop) {
+  std::unique_lock lock(mutex_);
+  std::set<std::string> running = known_workers_;
+  const std::string run = run_number_;
+  lock.unlock();
+  std::set<std::string> old_workers;
+  const auto has_finished = [&](const std::string& address) {
+    const Result<PskStream> worker =
+        PskStream::connect(address, run, secret_key_, kEndSessionsTimeout, &canceller_);
+    const Result<std::string> response =
+        worker.ok() ? worker->call("exit") : Result<std::string>(worker.status());
+    // A worker of 0.4.0 takes an unknown request for "wanted".
+    if (response.ok() && (*response == "yes" || *response == "no")) {
+      old_workers.insert(address);
+    }
+    return !response.ok() || *response != "running";
+  };
+  do {
+    std::erase_if(running, has_finished);
+  } while (!running.empty() && !should_stop() && !sleep_unless_stopping(kExitPollInterval));
+  return old_workers;
 }
 
 PytestSessionResults FileSender::end_sessions() {

@@ -66,7 +66,10 @@ class FileSender {
   // execution on that worker. It is needed only because it contains the ID of the test run.
   void start_upload(const std::string& address, const std::string& attempt);
   // Asks all workers to end the pytest processes that they keep for this run, which tears down the
-  // pytest sessions. Returns the sessions' logs and teardown errors.
+  // pytest sessions. Waits until they have exited, or until `should_stop` returns true. Returns the
+  // addresses of the workers of 0.4.0, which do not know this request.
+  [[nodiscard]] std::set<std::string> wait_for_pytest(const std::function<bool()>& should_stop);
+  // Returns the logs and teardown errors of the sessions. A worker of 0.4.0 ends them only now.
   [[nodiscard]] PytestSessionResults end_sessions();
   // Downloads files from every worker that received the project.
   void collect(ArtifactCollector& collector);

@@ -8,6 +8,7 @@
 #include <chrono>
 #include <condition_variable>
 #include <csignal>
+#include <cstdlib>
 #include <filesystem>
 #include <iostream>
 #include <iterator>
@@ -22,6 +23,7 @@
 #include <vector>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/plan/run_verdict.h"
 #include "programs/runner/plan/words.h"
@@ -247,7 +249,7 @@ void RunProgressPoller::fetch_details(TaskClient& client, TaskUpdate& update,
 
 void RunProgressPoller::poll_workers(TaskClient& client) {
   const std::lock_guard poll_lock(poll_mutex_);
-  Result<std::vector<runner::WorkerState>> workers = client.workers(run_.pool);
+  Result<std::vector<runner::WorkerState>> workers = client.workers(run_.pool, run_.labels);
   const auto run = client.run_info(run_);
   if (!workers.ok()) {
     return;
@@ -370,8 +372,8 @@ class FleetDriver {
         return {{*exit, started_at_, ProcessPool::now() - started_at_}, "", secret_key_};
       }
     }
-    configure_run();
     if (wait_for_workers()) {
+      configure_run();
       plan_and_submit();
       if (options_.pytest_command) {
         run_pytest();
@@ -380,6 +382,10 @@ class FleetDriver {
         step();
       }
     }
+    if (options_.test_options.tool == "pytest" && !options_.pytest_command &&
+        exit_code_ == TestExitCode::kPassed) {
+      wait_for_pytest();  // finds out whether the worker of the single process has checked it
+    }
     record_not_run();
     close_pytest();
     collect_errors_and_artifacts();
@@ -387,6 +393,7 @@ class FleetDriver {
     const Instant end = ProcessPool::now();
     if (exit_code_ != TestExitCode::kUsage && exit_code_ != TestExitCode::kInfrastructure) {
       display_.close(end);
+      display_.print(summary_notes());
     }
     const bool ran_to_completion = exit_code_ == TestExitCode::kPassed;
     return {{ran_to_completion ? exit_code_for(tracker_) : exit_code_, started_at_,
@@ -412,7 +419,14 @@ class FleetDriver {
     std::error_code error;
     RunPayload run_payload;
     run_payload.folder = fs::current_path(error).string();
-    run_payload.environment = environment_to_send("all");
+    run_payload.environment = options_.environment.variables;
+    run_payload.uses_worker_home = !options_.environment.has_home;
+    // A worker of 0.4.0 hides its own HOME from pytest. Newer workers ignore this one.
+    if (const char* const home = std::getenv("HOME"); run_payload.uses_worker_home &&
+                                                      options_.test_options.tool == "pytest" &&
+                                                      home != nullptr && is_utf8(home)) {
+      run_payload.environment.push_back(str_format("HOME={}", home));
+    }
     run_payload.shared_folder_marker = shared_folder_probe_.path();
     run_payload.secret_key = secret_key_;
     run_payload.drops_output_of_successes = true;
@@ -421,12 +435,17 @@ class FleetDriver {
       run_payload.pytest_imports_all_files = !options_.test_options.imports_lazily;
       run_payload.pytest_time_limit = options_.test_options.time_limit;
       run_payload.environment.push_back(pytest_controller_->env_variable());
+      run_payload.environment.append_range(options_.pytest_command->environment);
       run_payload.pytest_command = options_.pytest_command->argv;
+      uint32_t first = 0;
+      for (const runner::WorkerState& worker : tracker_.workers()) {
+        run_payload.pytest_numbers.push_back({worker.name, first, worker.slots});
+        first += worker.slots;
+      }
     }
     const std::string project = fs::path(run_payload.folder).filename().string();
     run_.name =
         str_format("{}-{}-{}", project, options_.test_options.tool, secret_key_.substr(0, 8));
-    run_.pool = options_.test_options.pool;
     run_.suite = cluster_suite_name(suite_name_of(options_.test_options));
     run_.run_payload = to_json(run_payload);
     run_.retries = options_.test_options.retries;
@@ -472,7 +491,7 @@ class FleetDriver {
   // false if the run cannot start.
   bool wait_for_workers() {
     for (bool has_warned = false; exit_code_ == TestExitCode::kPassed;) {
-      Result<std::vector<runner::WorkerState>> workers = client_.workers(run_.pool);
+      Result<std::vector<runner::WorkerState>> workers = client_.workers(run_.pool, run_.labels);
       if (!workers.ok()) {
         fail(workers.status());
         return false;
@@ -486,10 +505,12 @@ class FleetDriver {
         return true;
       }
       if (!std::exchange(has_warned, true)) {
+        const std::string labels = run_.labels.empty() ? "" : " --labels " + join(run_.labels, ",");
         display_.print(str_format(
-            "Waiting for a worker: the pool {} of {} has none.\nTo start one: quorate worker "
-            "--node {} --pool {}\nTo run the tests here: --local\n",
-            run_.pool, client_options_.nodes.front(), client_options_.nodes.front(), run_.pool));
+            "Waiting for a worker: the pool {0} of {1} has none{2}.\nTo start one: quorate worker "
+            "--node {1} --pool {0}{3}\nTo run the tests here: --local\n",
+            run_.pool, client_options_.nodes.front(), labels.empty() ? "" : " with these labels",
+            labels));
       }
       pool_.run_once(std::min(ProcessPool::now() + Duration::seconds(1), deadline_));
       handle_signals();
@@ -569,6 +590,7 @@ class FleetDriver {
       if (fleet_task.has_many_results) {
         poller_->expect_many_results(position);
       }
+      fleet_task.task.labels = run_.labels;
       bytes += fleet_task.task.payload.size() + fleet_task.task.name.size();
       batch.push_back(std::move(fleet_task.task));
       if (batch.size() == kTasksPerCall || bytes > kBytesPerCall) {
@@ -641,6 +663,10 @@ class FleetDriver {
       if (exit_code_ != TestExitCode::kPassed) {
         return;
       }
+      wait_for_pytest();
+      if (exit_code_ != TestExitCode::kPassed) {
+        return;
+      }
       end_sessions();
       std::vector<std::string> tests;
       if (exit_code_for(tracker_) == TestExitCode::kPassed) {
@@ -677,6 +703,7 @@ class FleetDriver {
       text += problem + "\n";
     }
     text += updates.worker_errors;
+    worker_errors_ += updates.worker_errors;
     if (const Status listing_error = file_sender_.listing_error();
         !listing_error.ok() && exit_code_ == TestExitCode::kPassed) {
       cancel("the files cannot be sent", TestExitCode::kInfrastructure);
@@ -687,7 +714,7 @@ class FleetDriver {
     }
     if (updates.has_no_capable_worker && !has_ended_ && exit_code_ == TestExitCode::kPassed) {
       cancel("no worker can run the tests", TestExitCode::kInfrastructure);
-      text += "No worker in the pool can run these tests. To run them here: --local\n";
+      text += explain_no_capable_worker();
     }
     if (updates.workers) {
       for (const auto& [worker, tests] :
@@ -701,6 +728,35 @@ class FleetDriver {
     display_.show(now, tracker_.drain_updates(), std::move(text));
     handle_signals();
     enforce_deadline(now);
+  }
+
+  [[nodiscard]] std::string explain_no_capable_worker() const {
+    if (runner::fall_back_for_old_workers(options_.folder, worker_errors_)) {
+      return "";
+    }
+    std::string text = "No worker in the pool can run these tests. To run them here: --local\n";
+    if (worker_errors_.contains("the set-up '") && !options_.environment.is_complete) {
+      text += "If the set-up needs one of your environment variables, send it with --env NAME.\n";
+    }
+    return text;
+  }
+
+  // Returns the lines of the summary that say why the outcome may differ from that of a local run.
+  [[nodiscard]] std::string summary_notes() const {
+    std::string text;
+    const runner::TestLedger& ledger = tracker_.ledger();
+    if (!options_.environment.is_complete &&
+        ledger.failures() + ledger.count(runner::Outcome::kSkipped) > 0) {
+      text +=
+          "note     most of your environment variables were withheld from the tests; to send one: "
+          "--env NAME\n";
+    }
+    if (!unchecked_workers_.empty()) {
+      text += str_format(
+          "note     Python and its packages were not checked on the workers of release 0.4.0: {}\n",
+          runner::strip_control_codes(join(unchecked_workers_, ", ")));
+    }
+    return text;
   }
 
   void enforce_deadline(Instant now) {
@@ -785,6 +841,20 @@ class FleetDriver {
     tracker_.record_not_run(unlisted);
   }
 
+  // As in a local run, only a signal or the deadline limits the teardown of session fixtures.
+  void wait_for_pytest() {
+    const auto should_stop = [this] {
+      return system::StopSignal::is_pending() || ProcessPool::now() >= deadline_;
+    };
+    const std::vector<runner::WorkerState> workers = tracker_.workers();
+    for (const std::string& address : file_sender_.wait_for_pytest(should_stop)) {
+      const auto worker = std::ranges::find(workers, address, &runner::WorkerState::address);
+      unchecked_workers_.insert(worker == workers.end() ? address : worker->name);
+    }
+    handle_signals();
+    enforce_deadline(ProcessPool::now());
+  }
+
   // Ends the pytest sessions on the workers. Session fixtures and plugin checks can still fail
   // after the last test.
   void end_sessions() {
@@ -861,7 +931,10 @@ class FleetDriver {
   std::unique_ptr<PytestLister> pytest_lister_;
   ProcessPool pool_;
   TaskClient client_;
-  NewRun run_;
+  NewRun run_ = {
+      .name = {}, .pool = options_.test_options.pool, .labels = options_.test_options.labels};
+  std::set<std::string> unchecked_workers_;  // those of 0.4.0 that have run pytest
+  std::string worker_errors_;                // all errors of excluded workers
   std::map<std::string, Duration> durations_;
   // The submitted pytest tasks, kept in case their tests must be repeated.
   std::vector<FleetTask> pytest_tasks_;

@@ -17,6 +17,7 @@
 #include "programs/worker/options.h"
 #include "programs/worker/project.h"
 #include "programs/worker/task_client.h"
+#include "programs/worker/test_environment.h"
 
 namespace quorate::worker {
 
@@ -32,6 +33,7 @@ struct FleetOptions {
   Project project = {};
   // The directory of pytest's configuration, if all tests run in a single pytest process.
   std::string pytest_root = {};
+  TestEnvironment environment = {};
 };
 
 struct FleetRunResult {

@@ -9,6 +9,7 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <cstdlib>
 #include <cstring>
 #include <filesystem>
 #include <fstream>
@@ -213,6 +214,20 @@ bool write_at(const std::string& path, uint64_t offset, std::string_view bytes) 
     errno = ENOSPC;
   }
   return count == static_cast<ssize_t>(bytes.size());
+}
+
+// If a mount point does not exist, mount_over() covers its nearest parent with a tmpfs. That must
+// not be the worker's home directory, or the caches that tests create there would be lost after
+// each run.
+void keep_home_uncovered(const std::string& mount_point) {
+  const char* const home = std::getenv("HOME");
+  if (home == nullptr) {
+    return;
+  }
+  const fs::path relative = fs::path(mount_point).lexically_relative(home);
+  if (std::error_code error; !relative.empty() && *relative.begin() != "..") {
+    fs::create_directory(home / *relative.begin(), error);
+  }
 }
 
 Status invalid_upload(const std::string& message) {
@@ -499,6 +514,7 @@ void UploadedInputs::finish_upload(const std::string& run_number, const FileMani
   const Status copied = copy_files(run_number, manifest);
   std::vector<MountPoint> mounts;
   for (size_t at = 0; at < manifest.roots.size(); ++at) {
+    keep_home_uncovered(manifest.roots[at]);
     mounts.push_back({manifest.roots[at], str_format("{}/{}", run_folder(run_number), at)});
   }
   Result<std::vector<system::Descriptor>> namespaces =

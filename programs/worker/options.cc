@@ -13,6 +13,7 @@
 #include "programs/runner/glob.h"
 #include "programs/runner/processors.h"
 #include "programs/worker/commands.h"
+#include "programs/worker/test_environment.h"
 
 namespace quorate::worker {
 namespace {
@@ -41,6 +42,9 @@ constexpr cli::FlagSpec kFlags[] = {
     {"--resource-spec-file", "FILE", "ctest: the resources available to RESOURCE_GROUPS"},
     {"--node", "HOST:PORT,...", "run on the workers of this cluster (default: $QUORATE_NODES)"},
     {"--pool", "POOL", "the worker pool to run in (default: 'default')"},
+    {"--labels", "NAME,...", "run only on workers with all of these labels"},
+    {"--env", "NAME,...|all",
+     "also send these environment variables to the workers, as in DB_URL,'AWS_*'; may be repeated"},
     {"--local", "", "run on this machine, even if QUORATE_NODES is set"},
     {"--help", "", "this text"},
 };
@@ -54,7 +58,6 @@ constexpr std::pair<std::string_view, std::string_view> kAliases[] = {
     {"--exitfirst", "--fail-fast"},
     {"--maxfail", "--fail-fast"},
     {"--lf", "--last-failed"},
-    {"--junitxml", "--junit"},
     {"--output-junit", "--junit"},
     {"--rerun-failed", "--last-failed"},
     {"-h", "--help"}};
@@ -87,6 +90,33 @@ Status read_shard(const std::string& text, TestOptions& options) {
   return Status::success();
 }
 
+Status read_collect_glob(const std::string& glob, TestOptions& options) {
+  if (!runner::is_confined_glob(glob) || glob.contains('\n')) {
+    return usage_error("--collect", "a pattern for files below the current folder");
+  }
+  options.collect_globs.push_back(glob);
+  return Status::success();
+}
+
+Status read_variables(const std::string& text, TestOptions& options) {
+  for (const std::string& name : split_list(text)) {
+    if (!is_variable_pattern(name)) {
+      return usage_error("--env", "'all' or names of variables, without values");
+    }
+    // Jest and many pytest suites have a flag --env too, as in "--env jsdom". To ignore it silently
+    // would run other tests than the user meant.
+    if (name != "all" && name != "none" && name != upper_case(name) && !name.ends_with('*') &&
+        std::getenv(name.c_str()) == nullptr) {
+      return Status(Code::kInvalidArgument,
+                    str_format("--env names the variable {}, which is not set; to pass --env to "
+                               "{}, put it after --",
+                               name, options.tool));
+    }
+    options.variables.push_back(name);
+  }
+  return Status::success();
+}
+
 Status apply_flag(std::string_view flag, const std::string& value, TestOptions& options) {
   const std::pair<std::string_view, std::string*> string_flags[] = {
       {"--junit", &options.junit_path},
@@ -114,11 +144,14 @@ Status apply_flag(std::string_view flag, const std::string& value, TestOptions& 
     }
   }
   if (flag == "--collect") {
-    options.collect_globs.push_back(value);
-    if (!runner::is_confined_glob(value) || value.contains('\n')) {
-      return usage_error(flag, "a pattern for files below the current folder");
-    }
+    return read_collect_glob(value, options);
+  }
+  if (flag == "--labels") {
+    options.labels.append_range(split_list(value));
     return Status();
+  }
+  if (flag == "--env") {
+    return read_variables(value, options);
   }
   if (flag == "--slots") {
     options.has_slots = value != "auto";

@@ -45,7 +45,9 @@ struct TestOptions {
   std::vector<std::string> collect_globs;  // --collect: globs of the files to download from workers
   std::string nodes;                       // --node: addresses of the cluster that runs the tests
   std::string pool = "default";
-  bool forces_local_run = false;  // run on this machine even if QUORATE_NODES is set
+  std::vector<std::string> labels;     // --labels: a worker must have all of them
+  std::vector<std::string> variables;  // --env: see select_test_environment()
+  bool forces_local_run = false;       // run on this machine even if QUORATE_NODES is set
 };
 
 [[nodiscard]] Result<TestOptions> parse_test_options(const std::string& tool,

@@ -8,11 +8,11 @@ namespace {
 
 TEST(test_options, known_flags_are_consumed_and_the_rest_is_passed_on) {
   const Result<TestOptions> options = parse_test_options(
-      "pytest", {"-k", "a or b", "-j4", "--retries=2", "tests", "-x", "--junitxml", "r.xml",
-                 "--timeout", "1500ms", "--cov=src", "--", "--html"});
+      "pytest", {"-k", "a or b", "-j4", "--retries=2", "tests", "-x", "--junit", "r.xml",
+                 "--timeout", "1500ms", "--junitxml=p.xml", "--", "--html"});
   ASSERT_TRUE(options.ok()) << options.status().message();
   EXPECT_EQ(options->tool_args,
-            (std::vector<std::string>{"-k", "a or b", "tests", "--cov=src", "--html"}));
+            (std::vector<std::string>{"-k", "a or b", "tests", "--junitxml=p.xml", "--html"}));
   EXPECT_EQ(options->slots, 4U);
   EXPECT_EQ(options->retries, 2U);
   EXPECT_EQ(options->failures_max, 1U);
@@ -25,6 +25,8 @@ TEST(test_options, a_wrong_value_names_its_flag) {
       {{"--slots", "0x"}, "--slots must be a number up to 4096"},
       {{"--shard", "0/3"}, "--shard must be I/N"},
       {{"--deadline", "soon"}, "--deadline must be a duration"},
+      {{"--env", "A=1"}, "--env must be 'all' or names of variables"},
+      {{"--env=jsdom"}, "--env names the variable jsdom, which is not set"},
       {{"--junit"}, "--junit needs a value"},
       {{"--alone=yes"}, "--alone takes no value"}};
   for (const auto& [words, error] : rows) {

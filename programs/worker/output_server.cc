@@ -53,6 +53,7 @@ void PytestSessions::begin(const std::string& run, const std::string& key, int w
   session.key = key;
   session.last_used_sequence = ++last_sequence_;
   session.wake_fd = wake_fd;
+  session.has_processes = true;  // until finish_all_except() corrects it
 }
 
 void PytestSessions::add_error(const std::string& run, const std::string& text) {
@@ -124,7 +125,8 @@ bool PytestSessions::is_end_requested(const std::string& run) const {
 void PytestSessions::finish_all_except(const std::set<std::string>& live_runs) {
   const std::lock_guard lock(mutex_);
   for (auto& [run, session] : sessions_) {
-    session.is_end_requested = session.is_end_requested && live_runs.contains(run);
+    session.has_processes = live_runs.contains(run);
+    session.is_end_requested = session.is_end_requested && session.has_processes;
   }
   changed_.notify_all();
 }
@@ -144,17 +146,44 @@ std::string PytestSessions::key_of(const std::string& run) const {
   return found->second.key;
 }
 
+Instant PytestSessions::last_request_at(const std::string& run) const {
+  const std::lock_guard lock(mutex_);
+  const auto found = sessions_.find(run);
+  return found == sessions_.end() ? Instant() : found->second.last_request_at;
+}
+
+void PytestSessions::record_request(const std::string& run) {
+  const std::lock_guard lock(mutex_);
+  if (const auto found = sessions_.find(run); found != sessions_.end()) {
+    found->second.last_request_at = runner::ProcessPool::now();
+  }
+}
+
+void PytestSessions::request_end(Session& session) const {
+  if (!is_closed_) {
+    session.is_end_requested = true;
+    const uint64_t one = 1;
+    (void)!write(session.wake_fd, &one, sizeof(one));
+  }
+}
+
+bool PytestSessions::poll_end(const std::string& run) {
+  const std::lock_guard lock(mutex_);
+  const auto found = sessions_.find(run);
+  if (is_closed_ || found == sessions_.end() || !found->second.has_processes) {
+    return true;
+  }
+  request_end(found->second);
+  return false;
+}
+
 std::string PytestSessions::end(const std::string& run) {
   std::unique_lock lock(mutex_);
   const auto found = sessions_.find(run);
   if (found == sessions_.end()) {
     return "";
   }
-  if (!is_closed_) {
-    found->second.is_end_requested = true;
-    const uint64_t one = 1;
-    (void)!write(found->second.wake_fd, &one, sizeof(one));
-  }
+  request_end(found->second);
   changed_.wait_for(lock, kExitTimeout, [&] {
     const auto session = sessions_.find(run);
     return is_closed_ || session == sessions_.end() || !session->second.is_end_requested;
@@ -369,6 +398,7 @@ void OutputServer::serve(const PskStream& client) {
 }
 
 Result<std::string> OutputServer::respond(const std::string& run, std::string_view request) {
+  sessions_.record_request(run);
   if (request.starts_with(kManifestRequest)) {
     const Result<std::vector<std::string>> missing =
         inputs_.accept_manifest(run, request.substr(kManifestRequest.size()));
@@ -402,6 +432,9 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
   if (request.starts_with(kTextRequest)) {
     return std::string(kDataResponsePrefix) +
            sessions_.extract_text(run, std::string(request.substr(kTextRequest.size())));
+  }
+  if (request == "exit") {
+    return std::string(sessions_.poll_end(run) ? "exited" : "running");
   }
   if (request == "end") {
     return "ended " + sessions_.end(run);

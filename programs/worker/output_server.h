@@ -17,6 +17,7 @@
 #include <thread>
 
 #include "base/status.h"
+#include "base/time.h"
 #include "programs/system/descriptor.h"
 #include "programs/worker/inputs.h"
 #include "programs/worker/output_store.h"
@@ -46,6 +47,8 @@ class PytestSessions {
   // their size limit, the log is dropped, and the client reruns the tests of that process.
   void add_log(const std::string& run, const std::string& log);
   [[nodiscard]] bool is_end_requested(const std::string& run) const;
+  // Returns the time of the last request of the run's client, which polls for as long as it runs.
+  [[nodiscard]] Instant last_request_at(const std::string& run) const;
   // `live_runs` lists the runs that still have pytest processes. Marks the sessions of all other
   // runs as finished, and wakes the threads that wait for those sessions in end().
   void finish_all_except(const std::set<std::string>& live_runs);
@@ -58,8 +61,12 @@ class PytestSessions {
   // Removes and returns the text that store_text() stored under `name`. Returns "" if there is
   // none.
   [[nodiscard]] std::string extract_text(const std::string& run, const std::string& name);
-  // Asks the run's pytest processes to exit and waits for them. The first line of the result has
-  // their session logs (see add_log()), each followed by a space. The other lines are errors.
+  void record_request(const std::string& run);
+  // Asks the run's pytest processes to exit, and returns true if they have.
+  [[nodiscard]] bool poll_end(const std::string& run);
+  // Asks the run's pytest processes to exit, and waits for a limited time. The first line of the
+  // result has their session logs (see add_log()), each followed by a space. The other lines are
+  // errors.
   [[nodiscard]] std::string end(const std::string& run);
 
  private:
@@ -71,10 +78,13 @@ class PytestSessions {
     // Sequence number of the last begin(); the lowest is evicted first.
     uint64_t last_used_sequence = 0;
     int wake_fd = -1;
+    Instant last_request_at;
+    bool has_processes = false;
     bool is_end_requested = false;
   };
 
   void evict_oldest_results();
+  void request_end(Session& session) const;
 
   mutable std::mutex mutex_;  // guards everything below
   std::condition_variable changed_;

@@ -440,6 +440,53 @@ std::vector<runner::RequirementGroup> read_resources(const json::object& object)
   return groups;
 }
 
+// ---- the fields of RunPayload that are encoded as environment variables -------------------------
+
+constexpr std::string_view kWorkerHomeLine = "QUORATE_RUN_HOME=worker";
+// The value has a line "COUNT WORKER" for each worker.
+constexpr std::string_view kPytestNumbersPrefix = "QUORATE_RUN_WORKERS=";
+
+std::vector<std::string> encode_run_variables(const RunPayload& run_payload) {
+  std::vector<std::string> lines = run_payload.environment;
+  if (run_payload.uses_worker_home) {
+    lines.emplace_back(kWorkerHomeLine);
+  }
+  if (!run_payload.pytest_numbers.empty()) {
+    const auto line_of = [](const PytestNumbers& each) {
+      return str_format("{} {}", each.count, each.worker);
+    };
+    lines.push_back(std::string(kPytestNumbersPrefix) +
+                    join(run_payload.pytest_numbers, "\n", line_of));
+  }
+  return lines;
+}
+
+std::vector<PytestNumbers> decode_pytest_numbers(std::string_view text) {
+  std::vector<PytestNumbers> numbers;
+  uint32_t first = 0;
+  for (const std::string_view line : split(text, '\n')) {
+    const size_t space = line.find(' ');
+    if (uint32_t count = 0;
+        space != line.npos && parse_whole_number(line.substr(0, space), count)) {
+      numbers.push_back({std::string(line.substr(space + 1)), first, count});
+      first += count;
+    }
+  }
+  return numbers;
+}
+
+void decode_run_variables(const std::vector<std::string>& lines, RunPayload& run_payload) {
+  run_payload.uses_worker_home = std::ranges::contains(lines, kWorkerHomeLine);
+  for (const std::string& line : lines) {
+    const bool is_unused_home = run_payload.uses_worker_home && line.starts_with("HOME=");
+    if (line.starts_with(kPytestNumbersPrefix)) {
+      run_payload.pytest_numbers = decode_pytest_numbers(line.substr(kPytestNumbersPrefix.size()));
+    } else if (line != kWorkerHomeLine && !is_unused_home) {
+      run_payload.environment.push_back(line);
+    }
+  }
+}
+
 }  // namespace
 
 std::string to_json(const TaskPayload& payload) {
@@ -516,7 +563,7 @@ std::string keep_public_fields(std::string_view text) {
 std::string to_json(const RunPayload& run_payload) {
   json::object object;
   put(object, "folder", run_payload.folder);
-  put(object, "environment", environment_object(run_payload.environment));
+  put(object, "environment", environment_object(encode_run_variables(run_payload)));
   put(object, "pytest", run_payload.pytest_command);
   put(object, "pytest_whole", run_payload.pytest_imports_all_files);
   if (run_payload.pytest_time_limit != Duration()) {
@@ -543,7 +590,7 @@ Result<RunPayload> parse_run_payload(std::string_view text) {
       parse_object(text, "the shared part of the run", kRunPayloadSchema);
   RETURN_IF_ERROR(object);
   run_payload.folder = text_of(*object, "folder");
-  run_payload.environment = environment_lines(*object);
+  decode_run_variables(environment_lines(*object), run_payload);
   run_payload.pytest_command = strings_of(array_of(*object, "pytest"));
   run_payload.pytest_imports_all_files = bool_of(*object, "pytest_whole");
   run_payload.pytest_time_limit = Duration::millis(

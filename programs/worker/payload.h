@@ -60,6 +60,13 @@ struct SetupCommand {
   std::vector<std::string> outputs;
 };
 
+// The numbers from `first` to `first + count - 1`, which one worker gives to its pytest processes.
+struct PytestNumbers {
+  std::string worker;
+  uint32_t first = 0;
+  uint32_t count = 0;
+};
+
 struct RunPayload {
   std::string folder;                       // default working directory
   std::vector<std::string> environment;     // "NAME=value", added to the worker's environment
@@ -73,6 +80,13 @@ struct RunPayload {
   std::string secret_key;  // pre-shared key for PskStream connections
   bool drops_output_of_successes = false;
   SetupCommand setup = {};
+  // Workers of 0.4.0 reject unknown fields, so the next two are encoded as environment variables.
+  //
+  // If true, the tasks get the worker's HOME and caches. Only a worker of 0.4.0 then uses a HOME in
+  // `environment`.
+  bool uses_worker_home = false;
+  // For each worker that the pool had when the run began, in ascending order and without gaps.
+  std::vector<PytestNumbers> pytest_numbers = {};
 };
 
 [[nodiscard]] std::string to_json(const TaskPayload& payload);

@@ -17,6 +17,7 @@
 #include "programs/runner/discovered_tests.h"
 #include "programs/runner/fields.h"
 #include "programs/runner/glob.h"
+#include "programs/worker/test_environment.h"
 
 namespace quorate::worker {
 namespace {
@@ -368,7 +369,8 @@ namespace {
 namespace fs = std::filesystem;
 
 constexpr std::string_view kProjectFile = "quorate-test.json";
-constexpr std::string_view kListSettingNames[] = {"test", "lock", "keep", "send", "omit"};
+constexpr std::string_view kListSettingNames[] = {"test", "lock", "keep",        "send",
+                                                  "omit", "env",  "safe_plugins"};
 
 // A known package manager: its lock file, its install command and the directory that it creates.
 struct PackageManagerSpec {
@@ -421,7 +423,7 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
   RETURN_IF_ERROR(text);
   const boost::json::object fields = runner::parse_object_or_empty(*text);
   if (fields.empty()) {
-    return project_error(folder, "expected a JSON object with 'test', 'setup', 'send' or 'omit'");
+    return project_error(folder, "expected a JSON object with a field such as 'test' or 'setup'");
   }
   for (const auto& [name, value] : fields) {
     const std::vector<std::string> texts = runner::strings_of(value);
@@ -432,10 +434,15 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
     };
     if (name == "setup" ? !value.is_string()
                         : !is_list || !runner::is_one_of(name, kListSettingNames)) {
-      return project_error(folder,
-                           std::string(name) +
-                               " is unknown or has an invalid value; setup must be a string, and "
-                               "test, lock, keep, send and omit must be lists of strings");
+      return project_error(
+          folder,
+          std::string(name) +
+              " is unknown or has an invalid value; setup must be a string, and "
+              "test, lock, keep, send, omit, env and safe_plugins must be lists of strings");
+    }
+    if ((name == "env" || name == "safe_plugins") &&
+        !std::ranges::all_of(texts, is_variable_pattern)) {
+      return project_error(folder, "'env' and 'safe_plugins' must list names, without values");
     }
     if (name != "test" && std::ranges::any_of(texts, is_invalid_entry)) {
       return project_error(folder,
@@ -540,6 +547,17 @@ Result<Project> find_project(const std::string& tool) {
     }
   }
   return project;
+}
+
+Result<std::vector<std::string>> find_project_list(std::string_view field) {
+  for (const fs::path& folder : folders_up_to_repo_root()) {
+    if (has_file(folder, kProjectFile)) {
+      const Result<boost::json::object> fields = read_project_file(folder);
+      RETURN_IF_ERROR(fields);
+      return runner::strings_of(runner::array_of(*fields, field));
+    }
+  }
+  return std::vector<std::string>();
 }
 
 Result<std::vector<std::string>> detect_test_command() {

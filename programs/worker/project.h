@@ -70,6 +70,10 @@ struct Project {
   IgnoredFilePolicy ignored = {};
 };
 
+// Returns the list `field` of the nearest quorate-test.json, such as "env". It is empty if there is
+// no such file or field.
+[[nodiscard]] Result<std::vector<std::string>> find_project_list(std::string_view field);
+
 // Finds the project's root, setup command and quorate-test.json for the test tool `tool`. It
 // searches the current directory and its parents, up to the top of the git repository.
 [[nodiscard]] Result<Project> find_project(const std::string& tool);

@@ -11,6 +11,7 @@
 //   wanted                "yes" if a task is waiting for the files of the run
 //   list JSON             "ok" and the digests of the missing contents (file_manifest.h)
 //   contents PIECES       "ok"
+//   exit                  asks the run's pytest processes to exit; "running" or "exited"
 //   end                   ends the run's pytest processes; "ended", their logs, and the errors
 //                         of their sessions
 //   text NAME             "ok " and a text that is too long to store in the cluster. If NAME is an

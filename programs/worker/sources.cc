@@ -9,12 +9,14 @@
 #include <set>
 
 #include "base/format.h"
+#include "base/text.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/ctest.h"
 #include "programs/runner/plan/run_verdict.h"
 #include "programs/runner/plan/test_scheduler.h"
 #include "programs/runner/programs.h"
 #include "programs/runner/pytest_monitor.h"
+#include "programs/worker/project.h"
 
 namespace quorate::worker {
 namespace {
@@ -315,7 +317,10 @@ Result<runner::LaunchSpec> pytest_command(const TestOptions& options, const std:
       return Status(Code::kUnavailable, "cannot write to " + folder);
     }
   }
+  const Result<std::vector<std::string>> safe_plugins = find_project_list("safe_plugins");
+  RETURN_IF_ERROR(safe_plugins);
   runner::LaunchSpec command;
+  command.environment = {"QUORATE_PYTEST_SAFE=" + join(*safe_plugins, ",")};
   command.argv =
       runner::concat(runner::concat(pytest_program(options), {"-p", name}), options.tool_args);
   command.time_limit = options.time_limit;

@@ -385,11 +385,18 @@ Result<std::string> TaskClient::address_of_output(const NewRun& run, runner::Tas
   return std::string(found->address);
 }
 
-Result<std::vector<runner::WorkerState>> TaskClient::workers(const std::string& pool) {
+Result<std::vector<runner::WorkerState>> TaskClient::workers(
+    const std::string& pool, const std::vector<std::string>& labels) {
   const auto page = call(verbs::ListWorkers{.pool = pool, .limit = kPageItems});
   RETURN_IF_ERROR(page);
   std::vector<runner::WorkerState> workers;
   for (const verbs::WorkerView& each : page->workers) {
+    const auto has_label = [&each](std::string_view label) {
+      return std::ranges::contains(each.labels, label);
+    };
+    if (!std::ranges::all_of(labels, has_label)) {
+      continue;
+    }
     runner::WorkerState& worker = workers.emplace_back();
     worker.name = each.name;
     worker.slots = static_cast<uint32_t>(each.cpu);

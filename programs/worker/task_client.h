@@ -98,6 +98,7 @@ struct NewRun {
   uint64_t failures_max = 0;
   Duration time_limit = {};
   Duration retention = {};
+  std::vector<std::string> labels = {};  // for the client only: each of its tasks requires them
 };
 
 struct RunEvents {
@@ -170,7 +171,9 @@ class TaskClient {
                                                         runner::TaskPosition task);
   // Returns the address that serves the task's complete output, or "" if its worker is gone.
   [[nodiscard]] Result<std::string> address_of_output(const NewRun& run, runner::TaskPosition task);
-  [[nodiscard]] Result<std::vector<runner::WorkerState>> workers(const std::string& pool);
+  // Returns the workers of the pool that have all of these labels.
+  [[nodiscard]] Result<std::vector<runner::WorkerState>> workers(
+      const std::string& pool, const std::vector<std::string>& labels = {});
   [[nodiscard]] Result<client::DecodedResponse<verbs::RunView>> run_info(const NewRun& run);
   // Returns, for every task, the log indexes of its final lease and of its verdict. They let a
   // client verify that each result was counted exactly once. Fetches as many pages as needed.

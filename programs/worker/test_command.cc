@@ -391,6 +391,11 @@ int run_on_fleet(const TestOptions& options, HistoryStore& store, FleetOptions f
     return fail(project.status());
   }
   fleet.project = std::move(*project);
+  const Result<Words> variables = find_project_list("env");
+  if (!variables.ok()) {
+    return fail(variables.status());
+  }
+  fleet.environment = select_test_environment(runner::concat(*variables, options.variables));
   runner::RemoteRunTracker tracker;
   Terminal terminal(options.json_path == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const FleetRunResult run = run_fleet_tests(tracker, terminal, fleet);
@@ -456,7 +461,7 @@ uint32_t suite_shard_count(const TestOptions& options,
     return options.only_tests ? 1 : options.shard_count;
   }
   const Result<std::vector<runner::WorkerState>> workers =
-      TaskClient(*client_options).workers(options.pool);
+      TaskClient(*client_options).workers(options.pool, options.labels);
   return kShardsPerWorker *
          std::max<uint32_t>(1, workers.ok() ? static_cast<uint32_t>(workers->size()) : 0);
 }
@@ -504,6 +509,53 @@ int discover_and_run_tests(const TestOptions& options, HistoryStore& store,
   return save_and_report_run(run, driver_result, options, store);
 }
 
+// Moves a report that a worker has written to the path that the user has asked for.
+bool move_report(const std::string& source, const fs::path& target) {
+  std::error_code error;
+  if (!fs::exists(source, error)) {
+    std::cerr << "quorate: the worker has not delivered " << target.string() << "\n";
+    return false;
+  }
+  fs::create_directories(target.parent_path(), error);
+  const Result<std::string> text = runner::read_text_file(source);
+  fs::remove(source, error);
+  return text.ok() && write_report(target, *text);
+}
+
+// Runs all tests even if only some were selected, because a session-level failure may show only
+// then.
+int run_single_pytest(TestOptions options, HistoryStore& store, const std::string& folder,
+                      const std::optional<client::Options>& client_options,
+                      const runner::SingleProcessFallback& fallback) {
+  if (!fallback.reason.empty()) {
+    std::cerr << "quorate: all tests run in a single pytest process, because " << fallback.reason
+              << "\n";
+  }
+  options.only_tests.reset();
+  options.earlier_results.clear();
+  // Only files below the current directory can be fetched from a worker.
+  const std::string report = fs::path(folder).filename().string() + ".xml";
+  const bool fetches_report = client_options && !fallback.junit_path.empty();
+  if (fetches_report) {
+    options.tool_args.push_back("--junitxml=" + report);
+    options.collect_globs.push_back(report);
+  }
+  const int code = discover_and_run_tests(options, store, folder, client_options, fallback);
+  if (code != static_cast<int>(TestExitCode::kPassed) &&
+      code != static_cast<int>(TestExitCode::kFailed)) {
+    return code;
+  }
+  if (!fallback.reason.empty()) {
+    (options.json_path == "-" ? std::cerr : std::cout)
+        << "note     the tests ran in one process, because "
+        << fallback.reason.substr(0, fallback.reason.find(';')) << "\n";
+  }
+  if (fetches_report && !move_report(report, fallback.junit_path) && code == 0) {
+    return static_cast<int>(TestExitCode::kInfrastructure);
+  }
+  return code;
+}
+
 int run_tool(const TestOptions& options, HistoryStore& store) {
   const ScratchFolder scratch;
   if (scratch.path().empty()) {
@@ -523,17 +575,7 @@ int run_tool(const TestOptions& options, HistoryStore& store) {
       code == static_cast<int>(TestExitCode::kDeadline)) {
     return code;
   }
-  if (!fallback->reason.empty()) {
-    std::cerr << "quorate: all tests run in a single pytest process, because " << fallback->reason
-              << "\n";
-  }
-  // Fall back to a single pytest process. Run all tests even if only some were selected, because a
-  // session-level failure may show only then.
-  TestOptions all_tests_options = options;
-  all_tests_options.only_tests.reset();
-  all_tests_options.earlier_results.clear();
-  return discover_and_run_tests(all_tests_options, store, scratch.path(), *client_options,
-                                fallback);
+  return run_single_pytest(options, store, scratch.path(), *client_options, *fallback);
 }
 
 // ---- reruns -------------------------------------------------------------------------------------

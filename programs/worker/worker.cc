@@ -19,6 +19,7 @@
 
 #include "base/format.h"
 #include "base/status.h"
+#include "base/text.h"
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/child.h"
 #include "programs/runner/plan/run_verdict.h"
@@ -33,6 +34,7 @@
 #include "programs/worker/link.h"
 #include "programs/worker/output_server.h"
 #include "programs/worker/payload.h"
+#include "programs/worker/test_environment.h"
 
 namespace quorate::worker {
 
@@ -93,6 +95,8 @@ using runner::TestProcessSpec;
 constexpr Duration kKillGracePeriod = Duration::seconds(3);
 // An idle pytest process exits after this time. Until then it keeps its session fixtures.
 constexpr Duration kPytestIdleMax = Duration::seconds(10);
+// The teardown of a session may take any time while its client waits. The process is killed once
+// the client has been silent for this long.
 constexpr Duration kPytestExitTimeout = Duration::seconds(25);
 constexpr Duration kPollIntervalMax = Duration::seconds(1);
 // If a client sends nothing for this long while tasks wait for its files, the worker returns those
@@ -143,6 +147,7 @@ struct PytestSlot {
   bool is_busy = false;
   bool is_ending = false;
   Instant idle_since;
+  std::optional<uint64_t> number = {};  // see runner::PytestOptions
 };
 
 // The task outputs, uploaded files and pytest sessions. Both Worker and OutputServer use them.
@@ -376,9 +381,11 @@ class Worker {
         active.attempts_with_locks.push_back(lease.attempt);
       }
     }
-    active.batch = std::make_unique<AssignedBatch>(
-        run_payload, std::move(leases),
-        std::vector<std::string>{"QUORATE_WORKER=" + options_.offer.name});
+    std::vector<std::string> variables = {"QUORATE_WORKER=" + options_.offer.name};
+    if (active.files.is_set_up) {  // our pytest plugin accepts the packages below this directory
+      variables.push_back("QUORATE_SET_UP=" + active.files.mounts.front().path);
+    }
+    active.batch = std::make_unique<AssignedBatch>(run_payload, std::move(leases), variables);
     outputs_.open(active.batch->batch_id(), run_payload.secret_key,
                   active.batch->separates_stderr());
     const std::string batch = active.batch->batch_id();
@@ -456,10 +463,36 @@ class Worker {
       pytest.run_id = std::string(kPytestRunIdPrefix) + job.run_number();
       pytest.folder = options_.folder;
       pytest.imports_all_files = job.run_payload().pytest_imports_all_files;
+      number_pytest(job, pytest);
+      pytest_slots_[process.slot].number = pytest.number;
       pool_.start_pytest(process.slot, process.command, pytest);
     }
     processes_[process.id] = {job.batch_id(), local_id, process.slot, true};
     pool_.start(process);
+  }
+
+  // Gives a new pytest process a number that no other process of the run has, on any worker. If the
+  // client has reserved no free number for this worker, it is derived from the token of the lease.
+  void number_pytest(const AssignedBatch& job, runner::PytestOptions& pytest) const {
+    const std::vector<PytestNumbers>& reserved = job.run_payload().pytest_numbers;
+    if (reserved.empty()) {  // a client of 0.4.0
+      return;
+    }
+    pytest.workers = reserved.back().first + reserved.back().count;
+    const auto own = std::ranges::find(reserved, options_.offer.name, &PytestNumbers::worker);
+    for (uint32_t at = 0; own != reserved.end() && at < own->count; ++at) {
+      const auto has_number = [&](const auto& each) {
+        return each.second.run == job.run_number() && each.second.number == own->first + at &&
+               pool_.has_process(each.first);
+      };
+      if (std::ranges::none_of(pytest_slots_, has_number)) {
+        pytest.number = own->first + at;
+        return;
+      }
+    }
+    uint64_t token = 0;
+    (void)parse_whole_number(split(job.batch_id(), '-').back(), token);
+    pytest.number = pytest.workers + token;
   }
 
   // Returns the lowest slot number that no running process of this worker has. A test receives the
@@ -563,7 +596,7 @@ class Worker {
     inputs_.remove_unused(busy_runs);
   }
 
-  // Asks idle pytest processes to exit, and kills those whose session teardown takes too long.
+  // Asks idle pytest processes to exit, and kills those for which no client waits any more.
   void end_idle_pytest() {
     const Instant now = ProcessPool::now();
     const bool is_shutting_down = is_draining_ && link_.is_drained();
@@ -577,7 +610,9 @@ class Worker {
         pool_.quit_pytest(at->first);
         pytest.is_ending = true;
         pytest.idle_since = now;
-      } else if (!has_exited && pytest.is_ending && now - pytest.idle_since > kPytestExitTimeout) {
+      } else if (!has_exited && pytest.is_ending &&
+                 now - std::max(pytest.idle_since, sessions_.last_request_at(pytest.run)) >
+                     kPytestExitTimeout) {
         pool_.signal(at->first, SIGKILL);
       }
       if (!has_exited) {
@@ -697,6 +732,7 @@ Status run_worker(WorkerOptions options) {
   const std::string env_marker = std::string(kEnvMarkerPrefix) + client::new_idempotency_key();
   const Result<system::Descriptor> orphan_killer = start_orphan_killer(env_marker);
   RETURN_IF_ERROR(orphan_killer);
+  ensure_writable_home(options.folder + "/home");
   const system::StopSignal signals;  // must precede all threads
   RETURN_IF_ERROR(write_plugin(options.folder));
   Result<AttemptJournal> journal = AttemptJournal::open(options.folder + "/journal");

@@ -390,6 +390,7 @@ def test_each_test_has_one_result_while_nodes_and_workers_are_killed(
     project.write("test_a.py", PYTEST.format(count=count // 2))
     project.write("test_b.py", PYTEST.format(count=count // 2))
     words = ["commands", "tests"] if tool == "commands" else ["pytest", "--divide"]
+    words += ["--env", "PAUSE"]
     expected = outcomes(project.run(*words, "--local", code=1))
     with Cluster(directory, 3) as cluster:
         cluster.start()

@@ -81,6 +81,20 @@ def test_the_suggested_option_keeps_a_run_parallel(project):
     assert done.returncode == 0 and "single pytest process" not in done.stderr, done.stderr
 
 
+def test_the_hooks_of_an_installed_plugin_decide_unless_it_is_declared_safe(project):
+    for name, text in {"test_a.py": PASSING, **INSTALLED}.items():
+        project.write(name, text)
+    project.write("gate.py", "def pytest_runtest_setup(): pass\n")
+    done = project.call(*PYTEST, "-n1")
+    assert done.returncode == 0 and "single pytest process" not in done.stderr, done.stderr
+    project.write("gate.py", "def pytest_runtest_logreport(): pass\n")
+    summary = project.call(*PYTEST, "-n1").stdout.splitlines()[-1]
+    assert "in one process, because the plugin pytest-gate is" in summary
+    project.write("quorate-test.json", '{"safe_plugins": ["pytest_gate"]}')
+    done = project.call(*PYTEST, "-n1")
+    assert done.returncode == 0 and "single pytest process" not in done.stderr, done.stderr
+
+
 def test_a_run_with_one_slot_uses_a_single_plain_pytest_process(project):
     project.write(
         "test_a.py",

@@ -9,6 +9,7 @@ import json
 import re
 import subprocess
 import sys
+from xml.etree import ElementTree
 
 import pytest
 
@@ -69,12 +70,53 @@ def test_property(value): assert value
 }
 
 
+# These plugins allow a parallel run without being in the runner's list of safe plugins.
+ACCEPTED = (
+    "pytest==9.2.0 Faker==40.92.0 langsmith==0.19.0 requests-mock==1.12.1 respx==0.23.1 "
+    "time-machine==3.6.0 typeguard==4.8.0 pytest-env==1.12.0 pytest-json-ctrf==0.6.5 "
+    "pytest-json-report==1.5.0 pytest-repeat==0.9.4 pytest-socket==0.8.1 pytest-split==0.11.0 "
+    "pytest-unordered==0.8.0"
+)
+# Each test passes for the parameter 1, and fails for 2.
+USES_OF_ACCEPTED = """
+import datetime, os, socket, time
+import httpx, pytest, requests, shop
+from pytest_unordered import unordered
+pytestmark = pytest.mark.parametrize("n", [1, 2])
+def test_faker(faker, n): assert faker.random_int(n, n) == 1
+@pytest.mark.langsmith
+def test_langsmith(n): assert n == 1
+def test_requests_mock(requests_mock, n):
+    requests_mock.get("http://shop.test/1")
+    requests.get(f"http://shop.test/{n}")
+def test_respx(respx_mock, n):
+    respx_mock.get("http://shop.test/1")
+    httpx.get(f"http://shop.test/{n}")
+@pytest.mark.time_machine(datetime.datetime(2001, 6, 1, tzinfo=datetime.UTC))
+def test_time_machine(n): assert time.gmtime().tm_year == 2000 + n
+def test_typeguard(n): shop.price(1 if n == 1 else "two")
+def test_env(n): assert os.environ["STAGE"] == "x" * n
+@pytest.mark.repeat(2)
+def test_repeat(n): assert n == 1
+def test_socket(n): assert n == 1 or socket.socket()
+def test_unordered(n): assert [2, 1] == unordered([n, 2])
+"""
+
+
 @pytest.fixture(scope="module")
 def python(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("plugins")
+    return python_with(PACKAGES, tmp_path_factory.mktemp("plugins"))
+
+
+@pytest.fixture(scope="module")
+def python_with_accepted(tmp_path_factory):
+    return python_with(ACCEPTED, tmp_path_factory.mktemp("accepted"))
+
+
+def python_with(packages, folder):
     subprocess.run([sys.executable, "-m", "venv", folder], check=True)
     subprocess.run(
-        [folder / "bin/pip", "install", "-q", "--no-compile", *PACKAGES.split()], check=True
+        [folder / "bin/pip", "install", "-q", "--no-compile", *packages.split()], check=True
     )
     return folder / "bin/python"
 
@@ -134,3 +176,36 @@ def test_a_plugin_can_fail_the_run(anywhere, python, test, words, said):
         anywhere.call("pytest", "--python", python, "-n2", "--", *words),
     ):
         assert done.returncode == 1 and said in done.stdout, done.stdout
+
+
+def take_junit(folder):
+    cases = list(ElementTree.parse(folder / "own.xml").iter("testcase"))
+    (folder / "own.xml").unlink()
+    return sorted((one.get("classname"), one.get("name"), [x.tag for x in one]) for one in cases)
+
+
+@pytest.mark.parametrize(
+    "words, is_parallel",
+    [
+        ([], True),
+        (["--splits=3", "--group=2"], True),
+        (["--json-report", "--ctrf=ctrf.json", "--store-durations"], False),
+    ],
+)
+def test_accepted_plugins_give_the_outcomes_of_plain_pytest(
+    anywhere, python_with_accepted, words, is_parallel
+):
+    anywhere.write(
+        "pytest.ini",
+        "[pytest]\naddopts = --disable-socket --typeguard-packages=shop --junitxml=own.xml\n"
+        "env =\n  STAGE=x\n  LANGSMITH_TEST_TRACKING=false\n",
+    )
+    anywhere.write("shop.py", "def price(count: int): pass\n")
+    for name in "ab":
+        anywhere.write(f"test_{name}.py", USES_OF_ACCEPTED)
+    subprocess.run([python_with_accepted, "-m", "pytest", *words], cwd=anywhere.folder, check=False)
+    expected = take_junit(anywhere.folder)
+    assert expected and all(bool(tags) == ("[2" in name) for _, name, tags in expected)
+    anywhere.run("pytest", "--python", python_with_accepted, "-n2", "--", *words, code=1)
+    assert ("single pytest process" not in anywhere.last.stderr) == is_parallel
+    assert take_junit(anywhere.folder) == expected

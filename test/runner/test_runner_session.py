@@ -223,7 +223,7 @@ def test_a_worker_that_lacks_a_pytest_plugin_is_excluded_from_the_run(remote):
     subprocess.run(["git", "init", "-q"], cwd=remote.folder, check=True)
     remote.environment["PYTHONPATH"] = str(remote.folder / "site")
     done = remote.call(*PYTEST)
-    assert os.geteuid() != 0 or "not the client's plugins ours" in done.stdout, done.stdout
+    assert os.geteuid() != 0 or "lacks the plugins ours" in done.stdout, done.stdout
 
 
 @pytest.mark.soak
