@@ -7,7 +7,6 @@
 #include <boost/json/parse.hpp>
 #include <boost/json/serialize.hpp>
 #include <cerrno>
-#include <cstdio>
 #include <functional>
 #include <set>
 
@@ -16,6 +15,7 @@
 #include "programs/runner/fields.h"
 #include "programs/runner/plan/words.h"
 #include "programs/system/descriptor.h"
+#include "programs/system/files.h"
 
 namespace quorate::runner {
 
@@ -144,7 +144,7 @@ std::optional<SingleProcessFallback> find_single_process_fallback(const std::str
 bool fall_back_for_old_workers(const std::string& folder, std::string_view worker_errors) {
   // The controller has prepared the file (quorate_controller.py).
   return worker_errors.contains("the tests cannot run in parallel, because") &&
-         std::rename((folder + "/plain-for-old-workers").c_str(), (folder + "/plain").c_str()) == 0;
+         system::publish_file(folder + "/plain-for-old-workers", folder + "/plain").ok();
 }
 
 // Makes pytest load our plugin, which writes the results to `report_path`. Only the main pytest

@@ -91,6 +91,8 @@ CHECKED_HOOKS = {
     "pytest_jsonreport": {"pytest_unconfigure"},
     "pytest_split": {"pytest_cmdline_main"},
 }
+# Matches the ways in which code can find out that it runs under pytest-xdist.
+ASKS_FOR_XDIST = rb"""XDIST|workerinput|worker_id|numprocesses|[ _]xdist[ _.\n]|["']x?dist["']"""
 # Tests do not use these packages, and their versions differ between otherwise equal environments.
 INSTALLERS = ("pip", "uv")
 # The exit code with which a single pytest process makes its worker leave the run.
@@ -290,7 +292,7 @@ def is_safe_plugin(module, files):
     if not set().union(*files.values()) <= SAFE_HOOKS | CHECKED_HOOKS.get(module, set()):
         return False
     return module in CHECKED_HOOKS or not any(
-        re.search(b"(?i)xdist|workerinput", bytes_of(file)) for file in files
+        re.search(ASKS_FOR_XDIST, bytes_of(file)) for file in files
     )
 
 

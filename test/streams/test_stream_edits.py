@@ -308,6 +308,24 @@ def test_an_edit_that_changes_what_state_means_is_refused(tmp_path, cluster, cli
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.parametrize(
+    "column", ["t TIMESTAMP, k AS (hour(timezone('UTC', t)))", "k TIMESTAMPTZ"]
+)
+def test_the_last_time_zone_of_a_script_may_change_the_keys_of_a_source(tmp_path, column):
+    def run(zone):
+        (tmp_path / "job.sql").write_text(
+            f"CREATE TABLE i ({column}) WITH (connector = 'file', path = 'in.json');"
+            "CREATE MATERIALIZED VIEW out WITH (connector = 'file', path = 'out.json') "
+            f"AS SELECT k, count(*) AS n FROM i GROUP BY k; SET TimeZone = '{zone}';"
+        )
+        command = [ENGINE, "run", "--checkpoints", "state", "job.sql"]
+        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+
+    (tmp_path / "in.json").write_text("{}\n")
+    assert run("UTC").returncode == 0
+    assert "now:    in Asia/Tokyo" in run("Asia/Tokyo").stderr
+
+
 def test_a_harmless_rewrite_of_a_key_keeps_the_state(tmp_path, cluster, client, workers):
     assert submit_sql(cluster, tmp_path, totals()).returncode == 0
     add(client, "t", [{"k": 7, "n": 1}])

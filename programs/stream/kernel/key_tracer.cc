@@ -442,11 +442,8 @@ KeyTracer::Sources KeyTracer::visit_scan(duckdb::LogicalGet& scan, const Connect
       origins_[columns[i]] = stream->origins.at(index.GetPrimaryIndex());
     } else {
       const std::string definition = definition_of_column(*stream, name);
-      std::string code = definition == name ? "_" : definition;
-      if (definition != name || has_time_zone(scan.types.at(i))) {
-        code += time_zone_;
-      }
-      origins_[columns[i]] = {by_aspect(sources, definition, code)};
+      origins_[columns[i]] = {
+          by_aspect(sources, definition, definition == name ? "_" : definition)};
     }
   }
   if (stream == nullptr) {

@@ -16,6 +16,17 @@ namespace {
 
 using NodeKind = kernel::PlanNode::Kind;
 
+// It follows the name of a source in a trait, like the suffixes of the aspects in key_tracer.h.
+constexpr const char* kTimeZoneSuffix = "\x01 zone";
+
+bool may_use_time_zone(const kernel::ConnectorTable& table) {
+  const auto has_zone = [](const kernel::ColumnSpec& column) {
+    return column.type.contains("WITH TIME ZONE");
+  };
+  return !table.is_view &&
+         (!table.computed_columns.empty() || std::ranges::any_of(table.columns, has_zone));
+}
+
 // A position does not depend on the columns, nor on how they are parsed.
 std::string location_of_source(const kernel::ConnectorTable& table) {
   std::string text;
@@ -185,6 +196,10 @@ class StateDescriber {
       if (!key.contains(kernel::kUnknownKeyFunction)) {
         step.add_trait(trait::kKeyPrefix + source, key);
       }
+      if (const auto table = job_.tables().find(source);
+          table != job_.tables().end() && may_use_time_zone(table->second)) {
+        step.add_trait(trait::kKeyPrefix + source + kTimeZoneSuffix, final_time_zone());
+      }
     }
     step.add_trait(trait::kLookups, upstream.lookups);
     step.add_trait(trait::kCode, hash_of_words(fingerprints_of(node)));
@@ -195,6 +210,13 @@ class StateDescriber {
       step.add_trait(trait::kFixedRows, hash_of_words(upstream.fixed_rows));
       step.add_trait(trait::kScript, hash_of_words(scripts));
     }
+  }
+
+  // Sources are opened after the whole script has run, so its last settings apply to them.
+  [[nodiscard]] std::string final_time_zone() const {
+    const auto zone = job_.engine().query_value(
+        "SELECT 'in ' || current_setting('TimeZone') || ', ' || current_setting('Calendar')");
+    return zone.ok() ? *zone : zone.status().message();
   }
 
   static StepDescription describe_step(const kernel::Statement& query, const kernel::PlanNode& node,
