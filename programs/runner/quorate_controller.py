@@ -235,6 +235,8 @@ class Controller:
             is_complete = self._replay(session)
         if not is_complete:
             self._fail_incomplete_checks(session)
+        if self.is_remote:
+            self._warn_of_other_parameters()
         return True
 
     # ---- replay ---------------------------------------------------------------------------------
@@ -357,6 +359,21 @@ class Controller:
             os.makedirs(os.path.dirname(os.path.abspath(base)), exist_ok=True)
             with open(f"{base}.{os.getpid()}.{node.gateway.id}.{number}", "wb") as file:
                 file.write(base64.b64decode(content))
+
+    def _warn_of_other_parameters(self):
+        """Parameters may come from the clock, but also from a variable that was withheld."""
+        names = {attempt["name"] for log in self.logs for attempt in log["attempts"]}
+        renamed = [
+            result["test"]
+            for result, _, attempt in self._results()
+            if attempt is not None and result["test"] not in names
+        ]
+        if renamed:
+            more = f" and {len(renamed) - 1} more" if renamed[1:] else ""
+            print(
+                f"quorate: {renamed[0]}{more} had other parameters on the workers; if they come "
+                "from an environment variable, send it with --env NAME"
+            )
 
     def _fail_incomplete_checks(self, session):
         hook = getattr(self.config.hook, "pytest_testnodedown", None)

@@ -180,7 +180,7 @@ def test_a_remote_run_includes_submodules_parent_configuration_and_session_hooks
     done = remote.call(*PYTEST)
     assert done.returncode == 1 and "weight 4 of 2" in done.stdout, done.stdout
     assert "1 failed, 2 passed" in done.stdout and "FAILED   pytest session" in done.stdout
-    assert "incomplete" not in done.stdout
+    assert "incomplete" not in done.stdout and "had other parameters on the workers" in done.stdout
 
 
 def test_shards_agree_if_a_plugin_shuffles_the_files(project):

@@ -435,7 +435,7 @@ def test_workers_get_test_files_that_git_ignores(remote, tool, file):
     remote.write("gen/secret", "")
     remote.write("quorate-test.json", json.dumps({"omit": ["gen"]}))
     git(remote, "init", "-q")
-    remote.run(tool, code=0)
+    remote.run(tool, "--env", "CODE,RECORDING", code=0)
 
 
 @pytest.mark.parametrize("file", ["cases/bad", ".env", "src/env/bad"])
@@ -489,7 +489,7 @@ def test_a_worker_whose_setup_fails_is_excluded_from_the_run(remote):
 
 def test_a_worker_that_lacks_the_test_tool_is_excluded_from_the_run(remote):
     replay(remote, "jest", "", 127)
-    done = remote.call("jest")
+    done = remote.call("jest", "--env", "CODE,RECORDING")
     assert done.returncode == 3, done.stdout
     assert "Excluding worker w1: the tool cannot start" in done.stdout, done.stdout
 
