@@ -165,12 +165,13 @@ class TransferPlanner {
     std::string rewritten;
     for (const auto& [name, reason] : losses_) {
       names += (names.empty() ? "" : ",") + name;
+      if (may_drop_state(job_, name)) {
+        continue;  // the suggested --keep-state would undo the user's decision
+      }
       if (rewritten_steps_.contains(name)) {
         rewritten += (rewritten.empty() ? "" : ",") + name;
       }
-      if (!may_drop_state(job_, name)) {
-        reasons += "\n  " + reason;
-      }
+      reasons += "\n  " + reason;
     }
     if (reasons.empty()) {
       return std::move(transfer_);
