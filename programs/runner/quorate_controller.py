@@ -211,11 +211,13 @@ class Controller:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session):
-        start = {
-            "inputs": self._configure_nodes(),
-            "remote": self.is_remote,
-            **quorate_pytest.describe_environment(self.config),
-        }
+        environment = quorate_pytest.describe_environment(self.config, self.is_remote)
+        if self.is_remote:
+            reason = "workers of release 0.4.0 do not know that your plugins are safe in parallel"
+            quorate_pytest.write_plain_note(
+                self.config, "plain-for-old-workers", reason, environment
+            )
+        start = {"inputs": self._configure_nodes(), "remote": self.is_remote, **environment}
         self.pipe.send("files", files=[ascii(start), start["root"]])
         self.pipe.send("ready")
         while self.pipe.receive()["type"] != "quit":  # the client asks which logs are missing
@@ -233,6 +235,8 @@ class Controller:
             is_complete = self._replay(session)
         if not is_complete:
             self._fail_incomplete_checks(session)
+        if self.is_remote:
+            self._warn_of_other_parameters()
         return True
 
     # ---- replay ---------------------------------------------------------------------------------
@@ -355,6 +359,21 @@ class Controller:
             os.makedirs(os.path.dirname(os.path.abspath(base)), exist_ok=True)
             with open(f"{base}.{os.getpid()}.{node.gateway.id}.{number}", "wb") as file:
                 file.write(base64.b64decode(content))
+
+    def _warn_of_other_parameters(self):
+        """Parameters may come from the clock, but also from a variable that was withheld."""
+        names = {attempt["name"] for log in self.logs for attempt in log["attempts"]}
+        renamed = [
+            result["test"]
+            for result, _, attempt in self._results()
+            if attempt is not None and result["test"] not in names
+        ]
+        if renamed:
+            more = f" and {len(renamed) - 1} more" if renamed[1:] else ""
+            print(
+                f"quorate: {renamed[0]}{more} had other parameters on the workers; if they come "
+                "from an environment variable, send it with --env NAME"
+            )
 
     def _fail_incomplete_checks(self, session):
         hook = getattr(self.config.hook, "pytest_testnodedown", None)

@@ -180,7 +180,7 @@ def test_a_remote_run_includes_submodules_parent_configuration_and_session_hooks
     done = remote.call(*PYTEST)
     assert done.returncode == 1 and "weight 4 of 2" in done.stdout, done.stdout
     assert "1 failed, 2 passed" in done.stdout and "FAILED   pytest session" in done.stdout
-    assert "incomplete" not in done.stdout
+    assert "incomplete" not in done.stdout and "had other parameters on the workers" in done.stdout
 
 
 def test_shards_agree_if_a_plugin_shuffles_the_files(project):
@@ -223,7 +223,7 @@ def test_a_worker_that_lacks_a_pytest_plugin_is_excluded_from_the_run(remote):
     subprocess.run(["git", "init", "-q"], cwd=remote.folder, check=True)
     remote.environment["PYTHONPATH"] = str(remote.folder / "site")
     done = remote.call(*PYTEST)
-    assert os.geteuid() != 0 or "not the client's plugins ours" in done.stdout, done.stdout
+    assert os.geteuid() != 0 or "lacks the plugins ours" in done.stdout, done.stdout
 
 
 @pytest.mark.soak
