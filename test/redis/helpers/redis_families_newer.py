@@ -161,7 +161,7 @@ FAMILIES = {
                 "[ UBOUND ( decimal | 'inf ) ] [ SATURATE ] [ EX seconds [ ENX ] ]"
             ]
             * 3,
-            "SET 'real ( decimal | 'inf )",
+            "! SET 'real ( decimal | 'inf )",
             "SET key ( integer | value )",
             "! EXPIRE key seconds",
             "SADD key member",
