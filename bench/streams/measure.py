@@ -242,7 +242,7 @@ def measure_nexmark(report, directory, broker, events, options):
             )
             report.add(
                 name,
-                figure(text, "rows per processor second"),
+                figure(text, "rows per CPU second"),
                 (RATE, target),
                 f"{query} of Nexmark, from a Kafka topic of JSON",
                 proof=rows_read(text, events * 46 // 50),
@@ -267,7 +267,7 @@ def measure_sums(report, directory, broker, events):
         text = engine(directory, "bench", table + OUR_SUMS + SUMS, options=kept(directory, 1000))
         report.add(
             "kafka_sum",
-            figure(text, "rows per processor second"),
+            figure(text, "rows per CPU second"),
             (RATE, None),
             f"a running sum over {keys:,} keys, from a Kafka topic of JSON",
             proof=rows_read(text, events),
@@ -303,7 +303,7 @@ def measure_memory(report, directory, events):
     )
     report.add(
         "memory_q5",
-        figure(text.split("without them")[-1], "rows per processor second"),
+        figure(text.split("without them")[-1], "rows per CPU second"),
         (RATE, 8_000_000),
         "q5 from a generator, whose own time is not counted, with checkpoints every 200 ms on disk",
         proof=rows_read(text, events * 46 // 50),

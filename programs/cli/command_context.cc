@@ -272,7 +272,7 @@ std::string_view hint_for(const Status& status) {
   constexpr std::pair<std::string_view, std::string_view> kHints[] = {
       {"not for HTTP", "\nBy default, a node serves HTTP on port 8001."},
       {"certificate has expired",
-       "\nThe node needs a new certificate: run 'quorate certs' on the machine with ca.key."},
+       "\nThe node needs a new certificate: run 'quorate certs' on the host with ca.key."},
       {"hostname mismatch", kHostMismatchHint},
       {"address mismatch", kHostMismatchHint},
       {"certificate verify failed",

@@ -34,8 +34,8 @@ constexpr std::string_view kDevHelp =
     R"(quorate dev [--nodes N] [--dir DIR] [--port-offset N] [--fresh] [--verbose]
             [-- --KEY VALUE...]
 
-Runs a cluster of three nodes in this terminal. All users of this machine can
-use it, other machines cannot. Ctrl-C stops it; its data stays in DIR for the
+Runs a cluster of three nodes in this terminal. All users of this host can
+use it, other hosts cannot. Ctrl-C stops it; its data stays in DIR for the
 next time.
 
   --nodes N    number of nodes, 1 to 9 (3); cannot be changed later
@@ -459,7 +459,7 @@ class DevCluster {
     }
     has_shown_banner_ = true;
     print_message(str_format(
-        "ready: {}. {}; no other machine can reach it.", format_node_count(options_.nodes.count),
+        "ready: {}. {}; no other host can reach it.", format_node_count(options_.nodes.count),
         config_.access_control ? "Access requires a user or token of the cluster"
                                : "Any local user can access the cluster"));
     const Banner banner(options_.nodes, config_);

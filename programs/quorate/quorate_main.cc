@@ -104,7 +104,7 @@ int run_version(const Args&) {
 
 std::vector<TopLevelCommand> demo_commands() {
   return {{"tour",
-           "see what Quorate does, in two minutes on this machine",
+           "see what Quorate does, in two minutes on this host",
            run_client<quorate::cli::tour_main>,
            {},
            {},
@@ -136,7 +136,7 @@ std::vector<TopLevelCommand> service_commands() {
       {"workers", "show and drain the task workers", run_client<cli::workers_main>,
        cli::workers_commands()},
       {"worker",
-       "run tasks of the cluster on this machine",
+       "run tasks of the cluster on this host",
        run_client<cli::worker_main>,
        {},
        {},
@@ -204,7 +204,7 @@ std::vector<TopLevelCommand> node_commands() {
            {{"--after", "chain hash of the preceding log"},
             {"--contains", "a chain hash that the log must contain"}}},
           {"bench",
-           "run benchmarks on this machine",
+           "run benchmarks on this host",
            run_client<run_bench>,
            {},
            quorate::cli::completion_words(quorate::cli::kBenchmarks),
@@ -275,7 +275,7 @@ const std::vector<TopLevelCommand>& top_level_commands() {
 
 std::string help() {
   std::string text =
-      "Quorate is a Redis-compatible server that loses no acknowledged write when a machine "
+      "Quorate is a Redis-compatible server that loses no acknowledged write when a host "
       "fails.\n"
       "It also has locks, queues, a cache, tasks and streams.\n\n"
       "Usage: quorate COMMAND [ARGUMENTS]\n";

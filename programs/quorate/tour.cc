@@ -58,7 +58,7 @@ namespace {
 
 constexpr TourStep kRedisSteps[] = {
     {.text = "Every node speaks Redis, with all types and scripts. A job framework pushes\n"
-             "a job like this. Once acknowledged, the job survives the loss of a machine.",
+             "a job like this. Once acknowledged, the job survives the loss of a host.",
      .command = "redis-cli -p FIRST_PORT lpush tour/jobs 'resize photo 17'",
      .expected_output = "1"},
     {.text = "A worker that is connected to another node receives the job.",
@@ -82,7 +82,7 @@ constexpr TourStep kKeys[] = {
 };
 
 constexpr TourStep kLocks[] = {
-    {.text = "A command under a lock runs on one machine at a time. Each holder gets a\n"
+    {.text = "A command under a lock runs on one host at a time. Each holder gets a\n"
              "fencing token, which is larger than all earlier tokens.",
      .command = "quorate lock tour/deploy -- sh -c 'echo $QUORATE_LOCK_TOKEN' | tee first-token",
      .expected_output = ""},
@@ -123,7 +123,7 @@ constexpr TourStep kCache[] = {
 };
 
 constexpr TourStep kTasks[] = {
-    {.text = "A worker runs remote commands. Start one on each machine, and your tests,\n"
+    {.text = "A worker runs remote commands. Start one on each host, and your tests,\n"
              "builds and jobs use all of them. If a worker dies, its commands run elsewhere.",
      .command = "quorate worker --pool tour --dir worker 2>/dev/null &\n"
                 "    quorate exec --pool tour -- echo 'this ran on a worker'; kill $!; wait",
@@ -295,7 +295,7 @@ class Tour {
       const auto elapsed = std::chrono::steady_clock::now() - begin;
       nodes_ = cluster_->addresses();
       print_paragraph(
-          str_format("Three nodes are running on this machine. They were ready after {}{}.",
+          str_format("Three nodes are running on this host. They were ready after {}{}.",
                      format_duration(static_cast<uint64_t>(
                          std::chrono::duration_cast<std::chrono::milliseconds>(elapsed).count())),
                      open_web_console()

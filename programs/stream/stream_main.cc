@@ -39,7 +39,7 @@ constexpr int kExitFailed = 1;
 constexpr int kExitUsage = 2;
 constexpr uint64_t kMemoryBytesMin = 1 << 20;  // less is probably a number without its unit
 
-constexpr std::string_view kHelp = R"(Runs SQL over streams of events, on this machine.
+constexpr std::string_view kHelp = R"(Runs SQL over streams of events, on this host.
 
 Usage: quorate stream COMMAND [OPTIONS] SCRIPT...     later scripts see the tables of earlier ones
 
@@ -48,7 +48,7 @@ Usage: quorate stream COMMAND [OPTIONS] SCRIPT...     later scripts see the tabl
   validate  checks that the queries can run indefinitely and resume after a restart
   bench     like run, but discards the results and reports the throughput
   export    writes the state of a cluster's job to Parquet files: export JOB --to DIRECTORY
-  worker    runs the jobs of a cluster on this machine, until SIGTERM or SIGINT
+  worker    runs the jobs of a cluster on this host, until SIGTERM or SIGINT
 
 Options of run and bench:
   --checkpoints DIRECTORY   save checkpoints there, and resume from the newest one
@@ -73,11 +73,11 @@ Options of worker:
   --name NAME               a unique name for this worker process (default: HOST-PID)
   --checkpoints PLACE       for state over 256 KiB: a directory that all workers share, or
                             s3://BUCKET/FOLDER, configured by the AWS_* environment variables
-                            (default for a cluster on this machine: in ~/.local/state/quorate)
+                            (default for a cluster on this host: in ~/.local/state/quorate)
   --python PROGRAM          enables Python functions with this interpreter. They run with all
                             permissions of your account (default: disabled)
   --memory SIZE             memory limit per job, for example 4GB; the state may use half
-                            (default: 80 % of the machine's memory, divided by --slots)
+                            (default: 80 % of the host's memory, divided by --slots)
 
 Options of all commands that use a cluster:
   --tls-authority FILE      enables TLS: the CA certificate for verifying the nodes
@@ -146,8 +146,7 @@ int bench(Job& job) {
   const double cpu = static_cast<double>(std::clock() - cpu_begin) / CLOCKS_PER_SEC;
   const auto rows = static_cast<double>(job.dataflow().rows_read());
   std::cout << job.dataflow().rows_read() << " rows in " << wall.count() << " s, " << cpu
-            << " s of processor time: " << static_cast<uint64_t>(rows / cpu)
-            << " rows per processor second\n";
+            << " s of CPU time: " << static_cast<uint64_t>(rows / cpu) << " rows per CPU second\n";
   const auto millis = [](std::chrono::nanoseconds time) {
     return static_cast<double>(time.count()) / 1e6;
   };
@@ -156,7 +155,7 @@ int bench(Job& job) {
       generator_seconds > 0) {
     std::cout << "generators took " << generator_seconds << " s of it; without them "
               << static_cast<uint64_t>(rows / std::max(cpu - generator_seconds, 1e-3))
-              << " rows per processor second\n";
+              << " rows per CPU second\n";
   }
   if (generator_stats.latencies.count() > 0) {
     const auto quantile = [&](uint32_t ppm) {

@@ -27,7 +27,7 @@ constexpr cli::FlagSpec kFlags[] = {
      "retry a failed test up to N times; if a retry passes, the test is reported as flaky"},
     {"--fail-fast", "[=N]", "start no more tests after the first failure, or after N (also -x)"},
     {"--last-failed", "", "run only the tests that failed last time (also --lf)"},
-    {"--shard", "I/N", "run only part I of N equal parts, to split a run over N machines"},
+    {"--shard", "I/N", "run only part I of N equal parts, to split a run over N hosts"},
     {"--timeout", "DURATION", "time limit for tests that do not set their own"},
     {"--deadline", "DURATION", "time limit of the whole run; exit code 4 when it is reached"},
     {"--junit", "FILE", "write a JUnit report, for Jenkins, GitLab and others"},
@@ -45,7 +45,7 @@ constexpr cli::FlagSpec kFlags[] = {
     {"--labels", "NAME,...", "run only on workers with all of these labels"},
     {"--env", "NAME,...|all",
      "also send these environment variables to the workers, as in DB_URL,'AWS_*'; may be repeated"},
-    {"--local", "", "run on this machine, even if QUORATE_NODES is set"},
+    {"--local", "", "run on this host, even if QUORATE_NODES is set"},
     {"--help", "", "this text"},
 };
 

@@ -198,7 +198,7 @@ ExitCode worker_main(const std::vector<std::string>& words, ConsoleIo& io) {
   client::hide_environment_secrets();
   static constexpr Command kCommand = {"worker",
                                        "",
-                                       "Run tasks of a cluster on this machine.",
+                                       "Run tasks of a cluster on this host.",
                                        worker::kWorkerHelp,
                                        worker::kWorkerFlags,
                                        0,

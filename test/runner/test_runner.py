@@ -177,7 +177,7 @@ def test_the_terminal_keeps_failures_and_clears_the_progress_bar(project):
     terminal.read_until("1 of 2, 1 failed")
     project.write("seen", "")
     assert terminal.wait() == 1
-    assert "2 tests, 2 slots on this machine" in terminal.text
+    assert "2 tests, 2 slots on this host" in terminal.text
     assert "━" in terminal.text and "1 of 2, 1 failed" in terminal.text
     last = terminal.text[terminal.text.rindex("\x1b[J") :]
     assert "1 failed, 1 passed" in last and "━" not in last

@@ -151,8 +151,8 @@ ExitCode print_created(CommandContext& context, const Result<HttpResponse>& resp
     const Result<HttpResponse> self = context.call({.target = "/access/self"});
     if (self.ok() && !get_flag(response_object(self), "controlled")) {
       context.io().error(
-          "quorate: warning: access control is off, so everyone has all rights without logging "
-          "in; set access.control = true on every node\n");
+          "quorate: warning: access control is off, so everyone has all permissions without "
+          "logging in; set access.control = true on every node\n");
     }
   }
   return print_result(context, response, success_text);
@@ -233,7 +233,7 @@ ExitCode show_self(CommandContext& context) {
   }
   const std::string name = get_bytes(response_object(response), "name");
   if (name.empty()) {
-    context.print("this cluster does not control access: everyone has all rights\n");
+    context.print("this cluster does not control access: everyone has all permissions\n");
   } else {
     context.print(name + "\n");
   }

@@ -528,7 +528,7 @@ constexpr FlagSpec kAddFlags[] = {
     {"--http", "HOST:PORT", "HTTP address of the new node"},
     {"--weight", "N", "the node's relative share of the replicas; 0 means none (default: 100)"}};
 constexpr FlagSpec kRemoveFlags[] = {
-    {"--force", "", "remove the node at once; for a machine that will not come back"}};
+    {"--force", "", "remove the node at once; for a host that will not come back"}};
 
 const Command kClusterCommands[] = {
     {"status", "", "Show nodes, leaders and replicas.",
@@ -559,7 +559,7 @@ const Command kClusterCommands[] = {
     {"delete-node", "NODE", "Move a node's replicas away, then remove it.",
      "Fails if fewer nodes than the replication factor would remain. Examples:\n"
      "  quorate cluster delete-node 2\n"
-     "  quorate cluster delete-node 2 --force  # the machine will not come back",
+     "  quorate cluster delete-node 2 --force  # the host will not come back",
      kRemoveFlags, 1, 1, remove},
     {"replace-node",
      "OLD NEW",

@@ -66,7 +66,7 @@ const Command kLockCommands[] = {
      "Run a command while holding one or more locks. The word 'run' is optional.",
      "Waits until all of these locks are free, runs the command, and releases the locks at the\n"
      "end. The command has QUORATE_LOCK_TOKEN, QUORATE_LOCK_NAME (of the first lock) and\n"
-     "QUORATE_LOCK_OWNER in its environment. If a lock is lost, because this machine was cut off\n"
+     "QUORATE_LOCK_OWNER in its environment. If a lock is lost, because this host was cut off\n"
      "or stopped for longer than the lease, the command gets SIGTERM, and SIGKILL after --grace.\n"
      "Send the token along with your writes, so that the receiver can reject stale writes.\n\n"
      "The exit code is that of the command, except: 1 if a lock was not acquired in time,\n"

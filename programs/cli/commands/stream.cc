@@ -345,7 +345,7 @@ constexpr FlagSpec kWorkersFlags[] = {
 const Command kStreamCommands[] = {
     {"run",
      "[OPTIONS] SCRIPT...",
-     "Run SQL on this machine, until its input ends.",
+     "Run SQL on this host, until its input ends.",
      "",
      {},
      0,
@@ -385,7 +385,7 @@ const Command kStreamCommands[] = {
      engine_command_stub},
     {"worker",
      "[OPTIONS]",
-     "Run jobs of the cluster on this machine.",
+     "Run jobs of the cluster on this host.",
      "",
      {},
      0,

@@ -163,7 +163,7 @@ constexpr FlagSpec kCancelFlags[] = {
     kPoolFlag, {"--reason", "TEXT", "reason to show in the status of the run"}};
 constexpr FlagSpec kSubmitFlags[] = {
     kPoolFlag,
-    {"--cpu", "N", "processors that each command needs (default: 1)"},
+    {"--cpu", "N", "CPUs that each command needs (default: 1)"},
     {"--labels", "NAME,...", "run only on workers that have all of these labels"},
     {"--lock", "NAME", "commands with the same lock never run at the same time"},
     {"--time-limit", "DURATION", "time limit for each command"},
@@ -545,7 +545,7 @@ constexpr Command kWorkersCommands[] = {
 std::span<const Command> workers_commands() { return kWorkersCommands; }
 
 ExitCode workers_main(const std::vector<std::string>& words, ConsoleIo& io) {
-  return run_command("workers", "The machines that run tasks ('quorate worker' starts one).",
+  return run_command("workers", "The hosts that run tasks ('quorate worker' starts one).",
                      workers_commands(), words, io);
 }
 

@@ -75,7 +75,7 @@ TEST(screen, shows_the_progress_bar_and_the_running_tests) {
   const uint32_t second = story.start();
   story.now = story.now + Duration::seconds(2);
   const ScreenFormatter wide(story.run, terminal(70), started_at);
-  EXPECT_EQ(wide.opening_line(), "2 tests, 2 slots on this machine, about 4.0 s\n");
+  EXPECT_EQ(wide.opening_line(), "2 tests, 2 slots on this host, about 4.0 s\n");
   EXPECT_EQ(wide.status_area(story.now),
             "━━━━━━━━━━━━━━━━━━━━────────────────────  0 of 2, 2.0 s left\n"
             "  1  tests/a_long_name_of_a_test                                 2.0 s\n"

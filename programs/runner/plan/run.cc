@@ -27,7 +27,7 @@ void LocalRun::add_program(const std::string& family, LaunchSpec program) {
 
 void LocalRun::add_test(TestSpec test) {
   if (!scheduler_.can_ever_satisfy(test.resource_groups)) {
-    test.unrunnable_reason = "the machine does not have enough resources for RESOURCE_GROUPS";
+    test.unrunnable_reason = "the host does not have enough resources for RESOURCE_GROUPS";
     test.resource_groups.clear();
   }
   if (!test.unrunnable_reason.empty()) {

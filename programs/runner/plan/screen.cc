@@ -95,7 +95,7 @@ std::string ScreenFormatter::opening_line() const {
   }
   const size_t workers = run_.workers().size();
   if (workers == 0) {
-    text += str_format(", {} on this machine", humanize(run_.slots(), "slot"));
+    text += str_format(", {} on this host", humanize(run_.slots(), "slot"));
   } else {
     text += str_format(", {} with {}", humanize(workers, "worker"), humanize(run_.slots(), "slot"));
   }

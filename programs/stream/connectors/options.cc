@@ -236,7 +236,7 @@ Status check_local_path(const std::string& path) {
   const size_t scheme = path.find("://");
   if (scheme != std::string::npos && path.find('/') >= scheme) {
     return Status(Code::kInvalidArgument,
-                  path + " is a URL, but only a path on this machine is supported");
+                  path + " is a URL, but only a path on this host is supported");
   }
   return Status::success();
 }
