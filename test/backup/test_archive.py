@@ -15,6 +15,7 @@ from backups import catch_up, contents, follow, http_to, moment, run, wait_until
 from cluster import STEADY, Cluster
 from machine import Machine, build
 from node_metrics import largest_sample as metric
+from membership import unwrapped
 from waiting import wait_until
 
 
@@ -206,7 +207,7 @@ def test_exceeding_the_log_retention_limit_is_reported_as_a_gap(directory, tmp_p
         overwrite_through_snapshots(source, 12)
         wait_until(lambda: metric(node, "quorate_backup_log_drops_total") > 0)
         assert "storage.backup_log_max is exceeded" in node.log_text()
-        assert b"no longer has all the log" in run(source, "cluster", "status").stdout
+        assert "no longer has all the log" in unwrapped(run(source, "cluster", "status").stdout)
         done = run(source, "backup", "follow", str(archive), "--once")
         assert done.returncode == 1 and b"gap" in done.stderr and b"base:" in done.stdout, done
         wait_until(lambda: metric(node, "quorate_archive_gap_timestamp_seconds") > 0)
@@ -285,7 +286,7 @@ def test_the_operator_can_end_the_wait_of_a_removal_for_an_archive(directory, tm
         run(source, "kv", "put", "{one}a", "between")
         assert run(source, "backup", str(tmp_path / "all.qb")).returncode == 0
         begin_to_replace_the_only_node(source)
-        assert f"quorate backup forget {name}".encode() in run(source, "cluster", "status").stdout
+        assert f"quorate backup forget {name}" in unwrapped(run(source, "cluster", "status").stdout)
         if end == "forget":
             run(source, "backup", "forget", name)
         else:

@@ -19,6 +19,7 @@ from interruptions import interrupt_after, run_until
 from node_metrics import largest_sample as metric
 from redis_data import LIBRARY, everything, send
 from redis_link import Link
+from membership import unwrapped
 from waiting import wait_until
 
 SETTINGS = {"cluster.partitions": 1}
@@ -461,7 +462,7 @@ def test_a_restored_cluster_warns_until_it_has_an_archive(single, directory, tmp
         assert metric(node, "quorate_archive_missing") == 0
         say(target, "restore", source, "--force")
         wait_until(lambda: metric(node, "quorate_archive_missing") == 1)
-        assert "point-in-time recovery is off" in " ".join(say(target, "cluster", "status").split())
+        assert "point-in-time recovery is off" in unwrapped(say(target, "cluster", "status"))
         name = "missing"
         if ending == "follow":
             name = re.search(r"under the name (\w+)", catch_up(target, tmp_path / "new"))[1]

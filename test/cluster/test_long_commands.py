@@ -11,7 +11,6 @@ import shlex
 import shutil
 import signal
 import socket
-import subprocess
 import threading
 import time
 
@@ -20,8 +19,9 @@ import pytest
 import redis
 
 from access import ROOT, secured, token_of
-from cluster import BINARY, IS_SANITIZED, STEADY, Cluster
+from cluster import IS_SANITIZED, STEADY, Cluster
 from crashes import ONE_PARTITION, client_of, restart, sent, skip_file, wait_for_line
+from membership import quorate, unwrapped
 from node_metrics import metrics_of
 from usage import loop_seconds
 from waiting import wait_until_read
@@ -86,13 +86,7 @@ def links_down(node):
 
 
 def cluster_status(node):
-    return subprocess.run(
-        [BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}"],
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    ).stdout
+    return unwrapped(quorate(node, "cluster", "status").stdout)
 
 
 def test_a_long_command_is_reported_with_its_client(three):

@@ -50,7 +50,7 @@ def test_five_nodes_keep_three_replicas_if_five_would_put_a_majority_into_one_zo
             cluster,
             cluster.start().nodes[1],
             "can lose 1 host. It keeps 3 replicas, "
-            "because 5 would put a majority into one zone or\n  host.\n",
+            "because 5 would put a majority into one zone or host.\n",
         )
         wait_for_status(
             cluster,

@@ -87,11 +87,16 @@ def wait_for_status(cluster, holds):
     cluster.wait(look)
 
 
+def unwrapped(status):
+    """Joins the lines of `quorate cluster status` that were too long for its width."""
+    return (status if isinstance(status, str) else status.decode()).replace("\n  ", " ")
+
+
 def wait_for_line(cluster, node, line):
     """The command fails while a group has no leader."""
 
     def look():
-        shown = quorate(node, "cluster", "status").stdout
+        shown = unwrapped(quorate(node, "cluster", "status").stdout)
         return "" if line in shown else shown or "there is no status"
 
     cluster.wait(look)
