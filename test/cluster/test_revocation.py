@@ -158,7 +158,7 @@ def test_a_wait_ends_if_its_user_loses_a_grant(node, stack, grants):
         if grants == ADMIN:
             assert re.search(rb'secret|"token":|"success":true|^:', response)
         else:
-            assert b"wait was cancelled" in response or b"rights have changed" in response
+            assert b"wait was cancelled" in response or b"permissions have changed" in response
 
 
 def test_a_flood_of_logins_does_not_keep_the_streams_of_a_deleted_user_open(node, stack):
