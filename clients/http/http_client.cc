@@ -207,7 +207,7 @@ struct HttpClient::State {
       connection = make_connection(options, node);
       connected_to = node;
     }
-    begin_health_checks(check_policy_of(request));
+    begin_health_checks(check_policy_of(request), now() + timeout);
     const auto keep_waiting = [this, &request] {
       return !(request.is_blocking && is_cancelled(request)) && should_keep_waiting();
     };
@@ -262,8 +262,9 @@ struct HttpClient::State {
     cluster_pin().record(options, node, outcome.response.header(kClusterIdHeader).value_or(""));
   }
 
-  void begin_health_checks(const HealthCheckPolicy& policy) {
+  void begin_health_checks(const HealthCheckPolicy& policy, Instant deadline) {
     check_policy = policy;
+    attempt_deadline = deadline;
     check_at = now() + policy.interval;
     check_connection.reset();
     failed_checks = silent_checks = 0;
@@ -275,6 +276,9 @@ struct HttpClient::State {
     const bool has_alternatives = options.nodes.size() > 1;
     if (now() < check_at || !(has_alternatives || check_policy.is_long_running)) {
       return true;
+    }
+    if (now() + kHealthCheckTimeout > attempt_deadline) {
+      return true;  // the check would prolong the attempt, which may be the renewal of a lease
     }
     if (check_connection == nullptr || !check_connection->is_reusable()) {
       check_connection = make_connection(options, node);
@@ -322,7 +326,9 @@ struct HttpClient::State {
   void find_replacement(size_t round) {
     std::vector<size_t> others = nodes_by_preference();
     std::erase_if(others, [this](size_t index) { return options.nodes[index] == node; });
-    if (!others.empty() && is_ready(others[round % others.size()], kHealthCheckTimeout)) {
+    const Duration timeout = std::min(now() + kHealthCheckTimeout, attempt_deadline) - now();
+    if (!others.empty() && timeout > Duration() &&
+        is_ready(others[round % others.size()], timeout)) {
       replacement = others[round % others.size()];
     }
   }
@@ -445,6 +451,7 @@ struct HttpClient::State {
 
   // ---- the health checks of the current attempt
   HealthCheckPolicy check_policy = {};
+  Instant attempt_deadline;
   Instant check_at;
   std::unique_ptr<Connection> check_connection;
   int failed_checks = 0;              // consecutive checks that found the node silent or unready
@@ -551,7 +558,7 @@ Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
     const std::unique_ptr<Connection> connection = make_connection(state_->options, target_node);
     HttpRequest attempt_request = request;
     state_->set_cluster_header(attempt_request);
-    state_->begin_health_checks(kStreamCheckPolicy);
+    state_->begin_health_checks(kStreamCheckPolicy, Instant::never());
     // A single address without discovery may belong to another kind of server, such as S3.
     if (state_->options.nodes.size() > 1 || state_->options.discovery != nullptr) {
       connection->set_keep_waiting([this] { return state_->should_keep_waiting(); });

@@ -3,6 +3,7 @@
 #include "clients/http/http_client.h"
 
 #include <gtest/gtest.h>
+#include <poll.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -54,6 +55,16 @@ TEST(http_client, a_call_stays_at_an_unready_node_while_no_other_node_is_ready) 
   const Result<HttpResponse> response = client.call({.target = "/v1/kv/a", .idempotent = true});
   nodes.join();
   EXPECT_EQ(response.value().attempts, 1);
+}
+
+TEST(http_client, an_attempt_begins_no_health_check_that_would_outlast_it) {
+  const testing::LoopbackListener silent;
+  const testing::LoopbackListener other;
+  HttpClient client({.nodes = {silent.address, other.address}, .timeout = Duration::millis(900)});
+  EXPECT_FALSE(client.call({.method = "POST", .target = "/v1/kv/a"}).ok());
+  close(accept_request(silent));
+  pollfd health_check = {silent.socket, POLLIN, 0};
+  EXPECT_EQ(poll(&health_check, 1, 0), 0);
 }
 
 // The node does not respond to a second attempt, so a retry would make the outcome unknown.

@@ -11,7 +11,7 @@ from locking import quorate
 from quorate import _calls as calls
 from quorate._calls import Lines
 from quorate._http import HEAD_BYTES_MAX, Response, ProtocolError, Reader
-from quorate._health import monitor_of
+from quorate._health import check_timeout, monitor_of
 from quorate._nodes import Node, Route
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -112,6 +112,11 @@ def test_a_call_that_is_sent_once_needs_three_consecutive_failed_checks_to_leave
     checks = [silent, silent, ready, silent, unready, silent]
     assert [*map(single.record, checks)] == [None] * 5 + [second]
     assert not single.is_dead() and not retried.is_dead()
+
+
+def test_the_check_of_another_node_ends_with_the_attempt(monkeypatch):
+    monkeypatch.setattr(calls.time, "monotonic", lambda: 100.0)
+    assert [*map(check_timeout, [105.0, 100.25, 99.0])] == [1.0, 0.25, 0.001]
 
 
 def tries(monkeypatch, timeout, outcome_of, oversleeps=0.0):

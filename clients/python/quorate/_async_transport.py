@@ -297,26 +297,32 @@ class Transport:
             if monitor is None or left <= monitor.interval + _health.CHECK_TIMEOUT:
                 return await connection.receive(left)
             if await connection.is_readable(monitor.interval) or await self._has_failed(
-                connection.node, monitor
+                connection.node, monitor, deadline
             ):
                 return await connection.receive(0)
 
-    async def _has_failed(self, node: Node, monitor: _health.HealthMonitor) -> bool:
+    async def _has_failed(
+        self, node: Node, monitor: _health.HealthMonitor, deadline: float
+    ) -> bool:
         if not monitor.should_check():
             return False
         other = monitor.record(await self._probe(node, _health.check_of(self._route)))
-        return (other is not None and await self._is_ready(other)) or monitor.is_dead()
+        timeout = _health.check_timeout(deadline)
+        return (other is not None and await self._is_ready(other, timeout)) or monitor.is_dead()
 
-    async def _is_ready(self, node: Node) -> bool:
+    async def _is_ready(self, node: Node, timeout: float = _health.CHECK_TIMEOUT) -> bool:
         """Checks a node, and stops avoiding it if it is ready."""
-        if is_ready := _health.is_ready(await self._probe(node, _health.check_of(self._route))):
+        response = await self._probe(node, _health.check_of(self._route), timeout)
+        if is_ready := _health.is_ready(response):
             self._route.restore(node)
         return is_ready
 
-    async def _probe(self, node: Node, call: Call[Any]) -> Response | None:
+    async def _probe(
+        self, node: Node, call: Call[Any], timeout: float = _health.CHECK_TIMEOUT
+    ) -> Response | None:
         call.is_probe = True
         try:
-            return await self._attempt(node, call, _health.CHECK_TIMEOUT)
+            return await self._attempt(node, call, timeout)
         except ConnectionLost, Unauthenticated:
             return None
 

@@ -7,6 +7,7 @@ passes. A node that is only slow with this request passes, and if all nodes are 
 node does. clients/http/http_client.cc follows the same rules.
 """
 
+import time
 from typing import Any, NamedTuple
 
 from ._calls import Call
@@ -46,6 +47,11 @@ def identity_query_of(route: Route) -> Call[Any]:
 
 def is_ready(response: Response | None) -> bool:
     return response is not None and response.status == 200
+
+
+def check_timeout(deadline: float) -> float:
+    """Returns the timeout of a check that must not prolong an attempt beyond its deadline."""
+    return max(min(CHECK_TIMEOUT, deadline - time.monotonic()), 0.001)
 
 
 def connect_timeout(route: Route, node: Node, attempt_timeout: float) -> float:

@@ -241,25 +241,29 @@ class Transport:
             except TimeoutError as error:
                 if error.errno is not None:  # the kernel has given up the connection
                     raise
-            if self._has_failed(connection.node, monitor):
+            if self._has_failed(connection.node, monitor, deadline):
                 return connection.receive(0.001)
 
-    def _has_failed(self, node: Node, monitor: _health.HealthMonitor) -> bool:
+    def _has_failed(self, node: Node, monitor: _health.HealthMonitor, deadline: float) -> bool:
         if not monitor.should_check():
             return False
         other = monitor.record(self._probe(node, _health.check_of(self._route)))
-        return (other is not None and self._is_ready(other)) or monitor.is_dead()
+        timeout = _health.check_timeout(deadline)
+        return (other is not None and self._is_ready(other, timeout)) or monitor.is_dead()
 
-    def _is_ready(self, node: Node) -> bool:
+    def _is_ready(self, node: Node, timeout: float = _health.CHECK_TIMEOUT) -> bool:
         """Checks a node, and stops avoiding it if it is ready."""
-        if is_ready := _health.is_ready(self._probe(node, _health.check_of(self._route))):
+        response = self._probe(node, _health.check_of(self._route), timeout)
+        if is_ready := _health.is_ready(response):
             self._route.restore(node)
         return is_ready
 
-    def _probe(self, node: Node, call: Call[Any]) -> Response | None:
+    def _probe(
+        self, node: Node, call: Call[Any], timeout: float = _health.CHECK_TIMEOUT
+    ) -> Response | None:
         call.is_probe = True
         try:
-            return self._attempt(node, call, _health.CHECK_TIMEOUT)
+            return self._attempt(node, call, timeout)
         except ConnectionLost, Unauthenticated:
             return None
 
