@@ -69,18 +69,19 @@ size_t Router::pick_node(int slot, int attempts) {
     }
     return sticky_node_;
   }
-  if (attempts == 0 && leaders_.empty()) {
-    // The first calls stay in order, behind the requests for the slot maps.
-    size_t first = 0;
-    while (!is_usable(first)) {
-      ++first;
+  const auto usable_from = [this](size_t node) {
+    while (!is_usable(node)) {
+      node = (node + 1) % nodes_.size();
     }
-    return first;
+    return node;
+  };
+  if (attempts == 0 && leaders_.empty()) {
+    return usable_from(0);  // the first calls stay in order, behind the requests for the slot maps
   }
   if (slot >= 0 && attempts == 0) {
     const uint16_t leader = leaders_[static_cast<size_t>(slot)];
-    if (leader < nodes_.size() && is_usable(leader)) {
-      return leader;
+    if (leader < nodes_.size()) {
+      return usable_from(leader);  // always the same node, so that calls on a key stay in order
     }
   }
   while (!is_usable(round_robin_counter_ % nodes_.size())) {

@@ -96,6 +96,15 @@ TEST(wire_router, an_avoided_node_gets_no_call_unless_all_nodes_are_avoided) {
   }
 }
 
+TEST(wire_router, the_calls_for_an_avoided_leader_all_go_to_one_node) {
+  Router router(kSeeds);
+  ASSERT_TRUE(router.update_slots(array({range(0, 16383, "c", 3)})));
+  router.avoid(2);
+  for (int calls = 0; calls < 3; ++calls) {
+    EXPECT_EQ(router.pick_node(5, 0), 0u);
+  }
+}
+
 TEST(wire_router, the_first_seed_is_used_while_the_slot_map_is_unknown) {
   Router router(kSeeds);
   EXPECT_EQ(router.pick_node(-1, 0), 0u);
