@@ -118,6 +118,31 @@ def test_a_job_passes_records_while_the_first_node_of_its_worker_is_paused(
         keep(cluster)
 
 
+@pytest.mark.soak  # on the busy machines of the gate, a lease may expire for other reasons
+def test_a_worker_keeps_its_lease_while_it_reports_crashes_to_a_paused_node(
+    tmp_path, directory, keep
+):
+    """Consecutive reports go to consecutive nodes, so one of three goes to the paused one."""
+    script = SOURCE.format(events=10**9, rate=1)
+    script += "CREATE TABLE output (price BIGINT) WITH (connector = 'queue');"
+    script += "INSERT INTO output SELECT price FROM bid;"
+    with Cluster(directory) as cluster, Workers(cluster.start(), tmp_path) as workers:
+        workers.start("--slots", "4")
+        for job in "survivor", "a", "b", "c":
+            submit(cluster, tmp_path, job, script)
+            wait_for(cluster, job, "running")
+        wait_until(lambda: len(processes_of(workers.running[0])) == 5)
+        survivor, *victims = processes_of(workers.running[0])[1:]
+        cluster.nodes[3].pause()
+        send(victims, signal.SIGKILL)
+        time.sleep(4)
+        cluster.nodes[3].resume()
+        cluster.wait_healthy()
+        assert survivor in processes_of(workers.running[0])
+        assert status(cluster, "survivor")["attempt"] == 1
+        keep(cluster)
+
+
 def test_a_stale_job_process_cannot_corrupt_the_output_file_of_its_successor(
     tmp_path, directory, keep
 ):

@@ -9,6 +9,8 @@
 #include <cstdint>
 #include <filesystem>
 #include <fstream>
+#include <functional>
+#include <future>
 #include <iostream>
 #include <set>
 #include <string>
@@ -161,6 +163,17 @@ std::string memory_limit_message(uint64_t limit) {
       limit >> 20);
 }
 
+// Like end_assignment(), which outlasts the worker's lease if its node is silent. So this calls
+// `renew_lease` while it waits.
+void hand_back_job(Client& client, const Assignment& assignment, verbs::AttemptOutcome outcome,
+                   std::string_view error, const std::function<void()>& renew_lease) {
+  const std::future<void> call = std::async(
+      std::launch::async, [&] { (void)end_assignment(client, assignment, outcome, error); });
+  while (call.wait_for(kTick) != std::future_status::ready) {
+    renew_lease();
+  }
+}
+
 // Returns true if all nodes in the reply of KV.SLOTS advertise a loopback address. The address
 // to which this worker has connected proves nothing, because it may run next to one of the nodes.
 bool is_local_cluster(const Reply& slots) {
@@ -222,8 +235,8 @@ void Worker::request_jobs() {
       const Assignment assignment = assignment_of(job, options_);
       if (const Status status = start(assignment); !status.ok()) {
         log_line(str_format("{} could not be started: {}", assignment.job, status.message()));
-        (void)end_assignment(*client_, assignment, verbs::AttemptOutcome::kTransientError,
-                             status.message());
+        hand_back_job(*client_, assignment, verbs::AttemptOutcome::kTransientError,
+                      status.message(), [this] { send_heartbeat(); });
       }
     }
   }
@@ -327,8 +340,8 @@ void Worker::reap() {
         reason = str_format("its process died of signal {}", status->signal);
       }
       log_line(str_format("{}: {}", job->second.assignment.job, reason));
-      (void)end_assignment(*client_, job->second.assignment, verbs::AttemptOutcome::kTransientError,
-                           reason);
+      hand_back_job(*client_, job->second.assignment, verbs::AttemptOutcome::kTransientError,
+                    reason, [this] { send_heartbeat(); });
     }
     job = jobs_.erase(job);
   }
@@ -368,16 +381,19 @@ void Worker::receive_heartbeat_results() {
       continue;
     }
     const auto response = heartbeat->call.wait();
-    if (response.ok()) {
-      on_heartbeat_result(*response, heartbeat->sent_at);
-    } else if (response.status().code() == Code::kNotFound) {
-      // The cluster has declared this worker dead and taken its jobs away, so stop all of them.
-      on_heartbeat_result({}, heartbeat->sent_at);
-    } else {
+    if (!response.ok() && response.status().code() != Code::kNotFound) {
       heartbeat = pending_heartbeats_.erase(heartbeat);
       continue;
     }
-    heartbeat = pending_heartbeats_.erase(pending_heartbeats_.begin(), std::next(heartbeat));
+    const Clock::time_point sent_at = heartbeat->sent_at;
+    pending_heartbeats_.erase(pending_heartbeats_.begin(), std::next(heartbeat));
+    if (response.ok()) {
+      on_heartbeat_result(*response, sent_at);
+    } else {
+      // The cluster has declared this worker dead and taken its jobs away, so stop all of them.
+      on_heartbeat_result({}, sent_at);
+    }
+    return;  // on_heartbeat_result() may have sent heartbeats, which invalidates the iterator
   }
 }
 
@@ -394,7 +410,8 @@ void Worker::on_heartbeat_result(const verbs::HeartbeatResult& response,
     const auto since = missing_since_.try_emplace(token, Clock::now()).first->second;
     if (!jobs_.contains(token) && Clock::now() - since > 3 * kLeasePollTimeout) {
       const Assignment lost{.worker = options_, .job = std::string(job.name), .token = token};
-      (void)end_assignment(*client_, lost, verbs::AttemptOutcome::kReturned, "");
+      hand_back_job(*client_, lost, verbs::AttemptOutcome::kReturned, "",
+                    [this] { send_heartbeat(); });
     }
   }
   std::erase_if(missing_since_, [&](const auto& entry) {
