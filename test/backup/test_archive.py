@@ -33,6 +33,10 @@ def restored(directory, archive, *flags):
         }
 
 
+def unwrapped_status(cluster):
+    return run(cluster, "cluster", "status").stdout.decode().replace("\n  ", " ")
+
+
 def state(cluster):
     indexes = json.loads(run(cluster, "kv", "indexes", "--json").stdout)["indexes"]
     has_orders = run(cluster, "keyspace", "info", "orders").returncode == 0
@@ -206,7 +210,7 @@ def test_exceeding_the_log_retention_limit_is_reported_as_a_gap(directory, tmp_p
         overwrite_through_snapshots(source, 12)
         wait_until(lambda: metric(node, "quorate_backup_log_drops_total") > 0)
         assert "storage.backup_log_max is exceeded" in node.log_text()
-        assert b"no longer has all the log" in run(source, "cluster", "status").stdout
+        assert "no longer has all the log" in unwrapped_status(source)
         done = run(source, "backup", "follow", str(archive), "--once")
         assert done.returncode == 1 and b"gap" in done.stderr and b"base:" in done.stdout, done
         wait_until(lambda: metric(node, "quorate_archive_gap_timestamp_seconds") > 0)
@@ -285,7 +289,7 @@ def test_the_operator_can_end_the_wait_of_a_removal_for_an_archive(directory, tm
         run(source, "kv", "put", "{one}a", "between")
         assert run(source, "backup", str(tmp_path / "all.qb")).returncode == 0
         begin_to_replace_the_only_node(source)
-        assert f"quorate backup forget {name}".encode() in run(source, "cluster", "status").stdout
+        assert f"quorate backup forget {name}" in unwrapped_status(source)
         if end == "forget":
             run(source, "backup", "forget", name)
         else:

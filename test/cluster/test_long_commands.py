@@ -86,13 +86,14 @@ def links_down(node):
 
 
 def cluster_status(node):
+    """Joins the lines that are wrapped."""
     return subprocess.run(
         [BINARY, "cluster", "status", "--node", f"127.0.0.1:{node.http}"],
         capture_output=True,
         text=True,
         timeout=60,
         check=False,
-    ).stdout
+    ).stdout.replace("\n  ", " ")
 
 
 def test_a_long_command_is_reported_with_its_client(three):

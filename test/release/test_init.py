@@ -92,7 +92,7 @@ def check_status_of_incomplete_cluster(made):
         text=True,
         timeout=60,
         check=False,
-    ).stdout
+    ).stdout.replace("\n  ", " ")
     assert "still waits for node 3" in status
     assert "upgrade" not in status and "majority" not in status
 

@@ -128,11 +128,11 @@ bool RespTopology::is_leader_of(GroupId id) {
   return group != nullptr && group->is_leader();
 }
 
-// Asks another node for its CLIENT LIST output.
 uint64_t RespTopology::make_listener_id(uint64_t random) {
   return encode_listener_id(node_.id(), *node_.peers().incarnation_of(node_.id()), random);
 }
 
+// Asks another node for its CLIENT LIST output.
 void RespTopology::request_client_list(NodeId node, UniqueFunction<void(std::string_view)> done) {
   node_.dispatcher().query_node(
       node, std::string(1, static_cast<char>(kClientsRequestTag)), Duration::seconds(1),
