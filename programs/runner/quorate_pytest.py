@@ -20,6 +20,7 @@ import ast
 import base64
 import collections
 import csv
+import functools
 import hashlib
 import json
 import os
@@ -155,10 +156,22 @@ class Installation:
             for entry in sorted(os.listdir(path)):
                 self._add(path, entry)
 
-    def describe(self):
-        outside = [path for path in sorted(self.folders) if not is_below(path, self.project)]
+    def describe(self, config):
+        used = {*self.folders, *self._added_paths(config)}
+        outside = [path for path in sorted(used) if not is_below(path, self.project)]
         folders = {path: self.digest_of_folder(path) for path in outside}
         return {"python": PYTHON, "packages": self.packages, "folders": folders}
+
+    def _added_paths(self, config):
+        """Yields the import paths from pytest's configuration and from conftest.py. Left out are
+        those that pytest adds above the project, those inside packages, and temporary ones."""
+        if int(pytest.__version__.partition(".")[0]) >= 7:
+            yield from map(os.path.abspath, config.getini("pythonpath"))
+        skipped = [path for path in [tempfile.gettempdir()] if not is_below(self.project, path)]
+        for path in [os.path.abspath(each) for each in sys.path if isinstance(each, str)]:
+            is_skipped = any(is_below(path, other) for other in [*skipped, *IMPORT_PATHS, FOLDER])
+            if not is_skipped and path != "/" and not is_below(self.project, path):
+                yield path
 
     def digest_of_folder(self, folder):
         """Covers the modules, except those of the project and of virtual environments."""
@@ -213,7 +226,7 @@ def describe_environment(config, is_remote):
         "prefix": sys.prefix if is_in_project else "",
         "plugins": [plugins.get_name(each) for each, _ in plugins.list_plugin_distinfo()],
         "root": str(config.rootpath) if config.inipath else "",
-        **(Installation(config).describe() if is_remote else {}),
+        **(Installation(config).describe(config) if is_remote else {}),
     }
 
 
@@ -286,14 +299,24 @@ def leave_for_plain_run(config, reason):
     raise pytest.UsageError(f"quorate: the tests cannot run in parallel, because {reason}")
 
 
+@functools.cache
+def asks_for_xdist(file):
+    return bool(re.search(ASKS_FOR_XDIST, bytes_of(file)))
+
+
 def is_safe_plugin(module, files):
     """`files` has the hooks of an installed plugin, by file. A plugin that asks whether it runs in
     parallel may turn its checks off, as pytest-benchmark does, whatever its hooks are."""
     if not set().union(*files.values()) <= SAFE_HOOKS | CHECKED_HOOKS.get(module, set()):
         return False
-    return module in CHECKED_HOOKS or not any(
-        re.search(ASKS_FOR_XDIST, bytes_of(file)) for file in files
-    )
+    if module in CHECKED_HOOKS:
+        return True
+    # The question may be in another module of the plugin, beside or below a file with hooks.
+    folders = tuple(os.path.dirname(file) + "/" for file in files)
+    loaded = [each for name, each in list(sys.modules.items()) if name.partition(".")[0] == module]
+    paths = [getattr(each, "__dict__", {}).get("__file__") or "" for each in loaded]
+    sources = {*files, *(path for path in paths if path.startswith(folders))}
+    return not any(map(asks_for_xdist, sources))
 
 
 def check_hooks(config):

@@ -103,14 +103,15 @@ Status read_variables(const std::string& text, TestOptions& options) {
     if (!is_variable_pattern(name)) {
       return usage_error("--env", "'all' or names of variables, without values");
     }
-    // Jest and many pytest suites have a flag --env too, as in "--env jsdom". To ignore it silently
+    // Jest and many pytest suites have a flag --env too, as in "--env QA". To ignore it silently
     // would run other tests than the user meant.
-    if (name != "all" && name != "none" && name != upper_case(name) && !name.ends_with('*') &&
+    if (name != "all" && name != "none" && !name.ends_with('*') &&
         std::getenv(name.c_str()) == nullptr) {
-      return Status(Code::kInvalidArgument,
-                    str_format("--env names the variable {}, which is not set; to pass --env to "
-                               "{}, put it after --",
-                               name, options.tool));
+      return Status(
+          Code::kInvalidArgument,
+          str_format("--env names the variable {}, which is not set; to pass --env to {}, put it "
+                     "after --; an optional variable belongs in quorate-test.json",
+                     name, options.tool));
     }
     options.variables.push_back(name);
   }

@@ -390,8 +390,8 @@ def test_each_test_has_one_result_while_nodes_and_workers_are_killed(
     project.write("test_a.py", PYTEST.format(count=count // 2))
     project.write("test_b.py", PYTEST.format(count=count // 2))
     words = ["commands", "tests"] if tool == "commands" else ["pytest", "--divide"]
-    words += ["--env", "PAUSE"]
     expected = outcomes(project.run(*words, "--local", code=1))
+    words += ["--env", "PAUSE"]
     with Cluster(directory, 3) as cluster:
         cluster.start()
         project.environment.update(QUORATE_NODES=nodes_of(cluster), PAUSE="0.4")

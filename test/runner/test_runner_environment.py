@@ -3,6 +3,7 @@
 
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import sys
@@ -88,6 +89,25 @@ def test_a_worker_with_other_modules_packages_or_plugins_is_refused(remote):
     assert "the client lacks the plugin mute" in said and "harmless" not in said
 
 
+def test_a_worker_with_other_modules_in_a_path_that_the_project_adds_is_refused(remote):
+    folders = [remote.folder.with_name(name) for name in ("by_ini", "by_conftest")]
+    for folder in folders:
+        write_files(folder, {"shop.py": "PRICE = 3"})
+        for copy in on_workers(remote, folder):
+            write_files(copy, {"shop.py": "PRICE = 2"})
+    remote.write("test_a.py", PRICE)
+    remote.write("pytest.ini", "[pytest]\npythonpath = ../by_ini\n")
+    remote.write("conftest.py", "import sys\nsys.path += ['../by_conftest', '..']\n")
+    said = refusal_of(remote, *PYTEST, "-j1")
+    assert set(re.findall(r"the modules in (\S+)", said)) == set(map(str, folders))
+
+
+def test_the_flag_env_of_a_suite_is_not_lost(project):
+    project.write("test_a.py", PASSING)
+    done = project.call(*PYTEST, "--env", "QA_STAGE")
+    assert done.returncode == 2 and "put it after --" in done.stderr, done.stderr
+
+
 def make_environment(folder, source):
     """Returns the commands for a virtual environment with this pytest and the project."""
     site = f"{folder}/lib/python3.{sys.version_info.minor}/site-packages"
@@ -164,6 +184,7 @@ def test_labels_select_a_worker(remote):
     assert done.returncode == 4 and "has none with these labels" in done.stdout
 
 
+@pytest.mark.soak
 def test_each_pytest_process_has_its_own_name_and_the_home_of_its_worker(remote, tmp_path):
     """Both files wait for each other, so they run on different workers."""
     for name, other in ("ab", "ba"):

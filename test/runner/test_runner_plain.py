@@ -35,6 +35,12 @@ INSTALLED = {
     "gate-1.dist-info/METADATA": "Name: pytest-gate\nVersion: 1\n",
     "gate-1.dist-info/entry_points.txt": "[pytest11]\ngate = gate\n",
 }
+# The same plugin as a package, which asks for pytest-xdist in a module without hooks.
+PACKAGE = {
+    **INSTALLED,
+    "gate/__init__.py": "from gate import util\ndef pytest_runtest_call(): assert util.IS_OFF\n",
+    "gate/util.py": "import os\nIS_OFF = 'PYTEST_XDIST_WORKER' in os.environ\n",
+}
 
 
 @pytest.mark.parametrize(
@@ -53,6 +59,7 @@ INSTALLED = {
         ({"conftest.py": REGISTERED}, "the hook pytest_sessionfinish"),
         ({"ours.py": LEAKS, "test_b.py": "pytest_plugins = ['ours']"}, "in ours.py"),
         (INSTALLED, "the plugin pytest-gate"),
+        (PACKAGE, "the plugin pytest-gate"),
     ],
 )
 def test_a_run_fails_whenever_plain_pytest_would_fail(project, files, said):
