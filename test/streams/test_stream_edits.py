@@ -12,6 +12,7 @@ import sys
 import pytest
 
 from checksum import crc32c
+from cluster import BINARY
 from quorate import streams
 from quorate._shipping import source_of
 from stream_cluster import Workers, quorate, status
@@ -326,6 +327,26 @@ def test_the_last_time_zone_of_a_script_may_change_the_keys_of_a_source(tmp_path
     assert "now:    in Asia/Tokyo" in run("Asia/Tokyo").stderr
 
 
+def test_a_filter_that_modifies_its_row_may_change_a_key(tmp_path):
+    def run(column):
+        def has_key(row):
+            row["k"] = row[column]
+            return True
+
+        job = streams.Job("cards")
+        rows = job.source(
+            "i", {"k": str, "shop": str}, connector="file", path=f"{tmp_path}/in.json"
+        )
+        counts = rows.filter(has_key).key_by("k").aggregate(n=streams.count(), name="sums")
+        counts.sink("out", connector="file", path=f"{tmp_path}/out.json")
+        job.run(checkpoints=tmp_path / "state", program=str(BINARY))
+
+    (tmp_path / "in.json").write_text("{}\n")
+    run("k")
+    with pytest.raises(streams.JobFailed, match="--keep-state sums"):
+        run("shop")
+
+
 def test_a_harmless_rewrite_of_a_key_keeps_the_state(tmp_path, cluster, client, workers):
     assert submit_sql(cluster, tmp_path, totals()).returncode == 0
     add(client, "t", [{"k": 7, "n": 1}])
@@ -474,6 +495,23 @@ print(*source_of(key)[1:])""")
             text=True,
             env={"PYTHONPATH": str(ROOT / "clients/python"), "PYTHONHASHSEED": str(seed)},
         )
+
+
+def test_the_order_of_a_dict_counts_unless_it_is_only_used_for_lookups():
+    def fingerprints(table):
+        functions = [
+            lambda row: table[row] if row in table else table.get(None),
+            lambda row: [table[row], *table],
+            lambda row: table.keys(),
+        ]
+        return [source_of(one)[2] for one in functions]
+
+    def changes(*tables):
+        return [before != now for before, now in zip(*map(fingerprints, tables))]
+
+    first, second = {"a": 1, 2: 2}, {2: 2, "a": 1}
+    assert changes(first, second) == [False, True, True]
+    assert changes({"a": first}, {"a": second}) == [True, True, True]
 
 
 def test_the_fingerprint_of_a_method_depends_on_its_object():

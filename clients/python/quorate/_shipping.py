@@ -52,21 +52,44 @@ def _step_load(name, *lines):
 
 def source_of(function: Any) -> tuple[str, str, str]:
     """Returns an expression that evaluates to a copy of the function, in a module with LOADER, and
-    two fingerprints of its code and its values. Only the second covers the order of each dict.
-    Checkpoints store the fingerprints, so they must not depend on the version of Python, nor on the
-    function's name, layout or place."""
+    two fingerprints of its code and its values. Only the second covers the order of each dict that
+    is used for more than lookups. Checkpoints store the fingerprints, so they must not depend on
+    the version of Python, nor on the function's name, layout or place."""
     is_named = isinstance(function, types.FunctionType) and function.__name__.isidentifier()
     name = function.__name__ if is_named else "_function"
     module = Module()
     module.add(name, function)
     source = f"_step_load({name!r},\n" + "".join(f"    {line!r},\n" for line in module.lines) + ")"
     own = module.contents.pop(name)
-    contents = (own, dict(sorted(module.contents.items())))
+    values = dict(sorted(module.contents.items()))
+    for one, value in values.items():
+        # A dict that was built from a set has another order in each run of the same program.
+        if type(value) is dict and one not in module.used_in_order:
+            values[one] = {key: value[key] for key in sorted(value, key=_unordered_text)}
+    contents = (own, values)
     unordered, ordered = (
         hashlib.sha256(_canonical(contents, keeps_order).encode()).hexdigest()[:12]
         for keeps_order in (False, True)
     )
     return source, unordered, ordered
+
+
+def modifies_row(function: Any) -> bool:
+    """Returns True if the function's own code changes an item of its first argument."""
+    if not isinstance(function, types.FunctionType) or not function.__code__.co_argcount:
+        return False
+    changed = [
+        node.value
+        for node in ast.walk(_definition_of(function))
+        if (isinstance(node, ast.Subscript) and not isinstance(node.ctx, ast.Load))
+        or (isinstance(node, ast.Attribute) and node.attr in ("pop", "setdefault", "update"))
+    ]
+    row = function.__code__.co_varnames[0]
+    return any(ast.unparse(one).partition("[")[0] == row for one in changed)
+
+
+def _unordered_text(value: Any) -> str:
+    return _canonical(value, False)
 
 
 def _canonical(value: Any, keeps_order: bool, parents: tuple[int, ...] = ()) -> str:
@@ -135,6 +158,22 @@ def _globals_of(code: types.CodeType) -> list[str]:
     ]
 
 
+def _names_used_in_order(definition: Definition) -> set[str]:
+    """Returns the names that occur other than in `name[key]`, `name.get` or `key in name`."""
+    looked_up: set[ast.AST] = set()
+    for node in ast.walk(definition):
+        if (
+            isinstance(node, ast.Subscript)
+            or isinstance(node, ast.Attribute)
+            and node.attr == "get"
+        ):
+            looked_up.add(node.value)
+        elif isinstance(node, ast.Compare) and isinstance(node.ops[-1], (ast.In, ast.NotIn)):
+            looked_up.add(node.comparators[-1])
+    names = (node for node in ast.walk(definition) if isinstance(node, ast.Name))
+    return {node.id for node in names if node not in looked_up}
+
+
 def _resolved(value: Any) -> Any:
     """A name from `lazy import` holds a placeholder until the program first uses it."""
     return value.resolve() if type(value) is getattr(types, "LazyImportType", None) else value
@@ -199,6 +238,7 @@ class Module:
     def __init__(self) -> None:
         self.lines: list[str] = []
         self.contents: dict[str, Any] = {}  # the value of each name, or the code of a function
+        self.used_in_order: set[str] = set()  # the names that are used for more than lookups
         self._values: dict[str, Any] = {}
         self._homes: set[str] = {"__main__"}
 
@@ -249,6 +289,7 @@ class Module:
         for one, value in used.items():
             self._bind(one, value)
         self._import_parts(node, used)
+        self.used_in_order |= _names_used_in_order(node) & used.keys()
         body = node.body
         if isinstance(node, ast.FunctionDef) and ast.get_docstring(node) is not None:
             body = node.body[1:]

@@ -27,7 +27,7 @@ from ._info import JobStatus
 from ._jobs import SubmittedJob, listed_names
 from ._keys import ClientOptions
 from ._nodes import Nodes
-from ._shipping import LOADER, source_of
+from ._shipping import LOADER, modifies_row, source_of
 
 __all__ = [
     "Aggregate",
@@ -253,9 +253,11 @@ def _code_of(step: str, function: Any) -> _Code:
     name = getattr(function, "__name__", "")
     method = "key_by" if "key" in step else step
     label = method + (f" {name}" if name.isidentifier() else "")
-    source, *fingerprints = source_of(function)
+    source, unordered, ordered = source_of(function)
+    # The engine assumes that a filter changes no key.
+    role = "map" if step == "filter" and modifies_row(function) else method
     label = f"{label} ({place})".replace("'", "")
-    return _Code(step, source, label, *(f"{method}#{one}" for one in fingerprints))
+    return _Code(step, source, label, f"{method}#{unordered}", f"{role}#{ordered}")
 
 
 @dataclass(frozen=True, eq=False)
