@@ -532,6 +532,9 @@ int add_machine(const cli::Arguments& arguments, ClusterInitSpec cluster) {
   std::error_code ignored;
   const uint32_t newest = cluster.machines.rbegin()->first;
   uint32_t& node = cluster.added_node = newest + 1;
+  while (std::filesystem::exists(cluster.folder(node), ignored)) {
+    ++node;  // --recover has left this node out
+  }
   if (const auto text = arguments.value("--node");
       text && (!parse_whole_number(*text, node) || node == 0 ||
                std::filesystem::exists(cluster.folder(node), ignored))) {

@@ -394,6 +394,14 @@ def test_the_current_hosts_can_start_a_new_cluster_after_a_replacement(directory
         assert eventually(lambda: client.set("greeting", "hello"))
 
 
+def test_a_host_that_a_recovery_has_left_out_can_be_added_again(tmp_path):
+    made = tmp_path / "made"
+    for words in "db1 db2 db3", "--recover db1 db2", "--add db3", "--recover db1 db2 db3":
+        done = quorate("init", *words.split(), "--dir", made)
+        assert done.returncode == 0, done
+    assert "node-4  to  db3" in done.stderr
+
+
 def test_a_reload_says_that_a_changed_root_token_needs_a_restart(directory, tmp_path):
     token = tmp_path / "root.token"
     token.touch(0o600)
