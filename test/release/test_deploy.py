@@ -133,7 +133,9 @@ def test_the_backup_units_have_the_restrictions_of_a_node(name):
     assert set(restrictions) - {("WantedBy", "multi-user.target")} <= unit_settings(name).items()
 
 
-@pytest.mark.parametrize("failing", ["nothing", "backup quorate-*", "backup verify *"])
+@pytest.mark.parametrize(
+    "failing", ["nothing", "backup quorate-*", "backup verify *", "KEEP_DAYS=", "KEEP_DAYS=0"]
+)
 def test_the_nightly_backup_deletes_old_files_only_after_a_verified_one(tmp_path, failing):
     text = (DEPLOY / "systemd/quorate-backup.service").read_text().replace("\\\n", " ")
     command = re.sub(r"([$%])\1", r"\1", re.search("^ExecStart=(.*)", text, re.M)[1])
@@ -145,6 +147,8 @@ def test_the_nightly_backup_deletes_old_files_only_after_a_verified_one(tmp_path
         (tmp_path / name).touch()
         os.utime(tmp_path / name, (time.time() - days * 86_400,) * 2)
     variables = dict([unit_settings("quorate-backup")["Environment"].split("=")])
+    if failing.startswith("KEEP_DAYS="):
+        variables["KEEP_DAYS"] = failing.removeprefix("KEEP_DAYS=")
     variables["PATH"] = f"{tmp_path}:{os.environ['PATH']}"
     done = subprocess.run(shlex.split(command), cwd=tmp_path, env=variables, timeout=60)
     left = {re.sub(r"\d{8}-\d{6}", "new", path.stem) for path in tmp_path.glob("*.qb")}
