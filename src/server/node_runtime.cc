@@ -981,7 +981,11 @@ std::string NodeRuntime::undo_advice(const listener::Deletion& deletion) {
   using enum listener::Deletion::Kind;
   // A request with an unknown outcome may have any text as its keyspace, which no shell must get.
   const std::optional<std::string> prefix = as_shell_word(deletion.prefix);
-  if (deletion.kind == kOther || as_shell_word(deletion.keyspace) != deletion.keyspace || !prefix) {
+  // --prefix cannot be empty, and --missing takes the name of database 0 for all 16 databases.
+  const bool is_whole_database_0 = deletion.kind == kPrefix && deletion.prefix.empty() &&
+                                   kv::parse_database_name(deletion.keyspace) == 0;
+  if (deletion.kind == kOther || as_shell_word(deletion.keyspace) != deletion.keyspace || !prefix ||
+      is_whole_database_0) {
     return " No command restores exactly what it deleted; see docs/reference/backup.md, \"Bring "
            "back deleted keys\".";
   }
@@ -1009,7 +1013,7 @@ std::string NodeRuntime::undo_advice(const listener::Deletion& deletion) {
     case kDropKeyspace: return " To undo it, " + command("--missing", "drop:" + search);
     default:
       return " To bring back the keys, without the writes of the last milliseconds, " +
-             command("--prefix " + *prefix,
+             command(deletion.prefix.empty() ? "--missing" : "--prefix " + *prefix,
                      format_timestamp(Stamp::from_millis(received_at.millis() - 1)));
   }
 }

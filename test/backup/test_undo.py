@@ -188,8 +188,15 @@ FLUSH_SCRIPT = "return redis.call('flushdb')"
         ["MULTI", "SELECT 1", "FLUSHDB", "SELECT 0", "EXEC"],
         ["SELECT 1", ("EVAL", FLUSH_SCRIPT, "0")],
         ["SELECT 1", "MULTI", ("EVAL", FLUSH_SCRIPT, "0"), "EXEC"],
+        ["MULTI", "SELECT 1", ("EVAL", FLUSH_SCRIPT, "0"), "SELECT 0", "EXEC"],
     ],
-    ids=["transaction", "select_in_transaction", "script", "script_in_transaction"],
+    ids=[
+        "transaction",
+        "select_in_transaction",
+        "script",
+        "script_in_transaction",
+        "select_after_script",
+    ],
 )
 def test_the_undo_of_a_nested_flushdb_brings_back_no_finished_job(single, tmp_path, deletion):
     port = single.nodes[1].resp
@@ -216,13 +223,27 @@ def test_the_undo_of_a_deleted_prefix_brings_back_no_finished_job(single, tmp_pa
     assert (first.keys(), second.keys()) == ([f"{prefix}1"], [])
 
 
+def test_the_undo_of_a_deleted_database_brings_back_no_finished_job(single, tmp_path):
+    port = single.nodes[1].resp
+    send(port, "RPUSH jobs charge", "SELECT 1", "SET page 1")
+    catch_up(single, tmp_path)
+    moment(single)
+    say(single, "kv", "delete-range", "--all", "--keyspace", "db1")
+    send(port, "LPOP jobs")
+    say(single, *undo_command(single, "POST /v1/kv:delete_range", tmp_path))
+    assert set(everything(port)) == {(1, b"page")}
+
+
 def test_an_event_has_no_command_if_none_restores_only_what_was_deleted(single, tmp_path):
     catch_up(single, tmp_path)
     script = f"redis.call('select', 3) {FLUSH_SCRIPT}"
     send(single.nodes[1].resp, "MULTI", "FUNCTION FLUSH", "EXEC", ("EVAL", script, "0"))
     say(single, "kv", "delete-range", "--start", "a", "--end", "b")
     say(single, "kv", "delete-range", "--prefix", "it's")
-    wait_until(lambda: say(single, "cluster", "events").count("docs/reference/backup.md") == 4)
+    say(single, "kv", "delete-range", "--all")
+    flush = ("EVAL", FLUSH_SCRIPT, "0")
+    send(single.nodes[1].resp, "MULTI", flush, "SELECT 1", flush, "EXEC")
+    wait_until(lambda: say(single, "cluster", "events").count("docs/reference/backup.md") == 6)
     assert "quorate restore" not in say(single, "cluster", "events")
 
 

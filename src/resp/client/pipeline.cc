@@ -9,6 +9,7 @@
 #include "base/format.h"
 #include "base/mutant.h"
 #include "base/shrink.h"
+#include "redis/db_index.h"
 #include "resp/client/large_replies.h"
 #include "resp/commands/command_spec.h"
 #include "state/slots.h"
@@ -73,6 +74,30 @@ bool runs_lua(std::string_view commands) {
     }
   }
   return false;
+}
+
+// Returns the database in which the scripts of a batch have run, or nullopt if there may be
+// several. A transaction can select another database before and after each script.
+std::optional<redis::DbIndex> database_of_scripts(const CommandBatch& sent,
+                                                  const kv::RedisBatchResult& result) {
+  if (std::ranges::count(result.script_calls, "select", &redis::ScriptCallCount::name) > 0) {
+    return std::nullopt;
+  }
+  std::optional<redis::DbIndex> found;
+  redis::DbIndex db = sent.batch.db;
+  std::vector<std::string_view> words;
+  for (Reader reader(sent.commands); redis::read_command(reader, words);) {
+    const redis::Command* const command = redis::find_command(words.front());
+    if (command != nullptr && command->name == "select" && words.size() == 2) {
+      db = redis::parse_db_index(words[1]).value_or(db);
+    } else if (command != nullptr && (command->flags & kRunsLua) != 0) {
+      if (found.value_or(db) != db) {
+        return std::nullopt;
+      }
+      found = db;
+    }
+  }
+  return found.value_or(db);  // the script may be in the ELSE branch of KV.TXN
 }
 
 }  // namespace
@@ -411,9 +436,7 @@ void Pipeline::record_script_calls(const kv::RedisBatchResult& result) {
   };
   for (const std::string_view name : result.destructive_commands) {
     audit(name, "requested");
-    const bool has_selected =
-        std::ranges::count(result.script_calls, "select", &redis::ScriptCallCount::name) > 0;
-    login_.report_flush(name, has_selected ? std::nullopt : std::optional(result.db),
+    login_.report_flush(name, database_of_scripts(in_flight_batch_, result),
                         deadline_ - kLeaderTimeout);
   }
   for (const redis::ScriptCallCount& calls : result.script_calls) {
