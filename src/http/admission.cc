@@ -129,7 +129,8 @@ void describe_range(const Request& request, listener::Deletion& deletion) {
     }
   }
   const std::optional<std::string_view> prefix = source.text({"prefix"});
-  if (prefix.has_value() || source.flag({"all"}).value_or(false)) {
+  const bool has_limit = source.number({"limit"}).value_or(0) != 0;
+  if (!has_limit && (prefix.has_value() || source.flag({"all"}).value_or(false))) {
     deletion.kind = listener::Deletion::Kind::kPrefix;
     deletion.prefix = prefix.value_or("");
     deletion.keyspace =

@@ -95,8 +95,13 @@ std::optional<std::string> as_shell_word(std::string_view text) {
   const auto is_escaped = [](unsigned char c) {
     return c < ' ' || c == 0x7f || c == '\'' || c == '"' || c == '\\';
   };
+  // These are the C1 controls, and the blocks of UTF-8 that have the controls for text direction.
+  const auto begins_control = [](unsigned char first, unsigned char second) {
+    return (first == 0xc2 && second < 0xa0) || (first == 0xe2 && second <= 0x81);
+  };
   if (text.size() > limits::kNameBytesMax || text.starts_with("--") || !is_utf8(text) ||
-      std::ranges::any_of(text, is_escaped)) {
+      std::ranges::any_of(text, is_escaped) ||
+      std::ranges::adjacent_find(text, begins_control) != text.end()) {
     return std::nullopt;
   }
   const bool is_bare = !text.empty() && std::ranges::all_of(text, [](unsigned char c) {

@@ -241,10 +241,12 @@ def test_an_event_has_no_command_if_none_restores_only_what_was_deleted(single, 
     send(single.nodes[1].resp, "MULTI", "FUNCTION FLUSH", "EXEC", ("EVAL", script, "0"))
     say(single, "kv", "delete-range", "--start", "a", "--end", "b")
     say(single, "kv", "delete-range", "--prefix", "it's")
+    say(single, "kv", "delete-range", "--prefix", "right\u202eleft")
     say(single, "kv", "delete-range", "--all")
+    assert single.nodes[1].client(60).post("/v1/kv:delete_range", {"prefix": "a", "limit": 1}).ok
     flush = ("EVAL", FLUSH_SCRIPT, "0")
     send(single.nodes[1].resp, "MULTI", flush, "SELECT 1", flush, "EXEC")
-    wait_until(lambda: say(single, "cluster", "events").count("docs/reference/backup.md") == 6)
+    wait_until(lambda: say(single, "cluster", "events").count("docs/reference/backup.md") == 8)
     assert "quorate restore" not in say(single, "cluster", "events")
 
 
