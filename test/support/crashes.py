@@ -60,23 +60,26 @@ def without_core_file(process):
     return process
 
 
-def _open_if_read(pipe):
-    with contextlib.suppress(OSError):
-        return os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
+def _sleeps_with_crash_handler(process):
+    status = pathlib.Path(f"/proc/{process.pid}/status").read_text()
+    caught = int(re.search(r"^SigCgt:\s*(\w+)", status, re.M)[1], 16)
+    return "State:\tS" in status and caught >> (signal.SIGSEGV - 1) & 1
 
 
 def check_crash_report(command, folder):
-    """Crashes a program while it waits for its input file, which is appended to the command."""
+    """Crashes a program while it waits for its input file, which is appended to the command. That
+    is a pipe without a writer, so the program cannot get past opening it."""
     pipe = folder / "input"
     os.mkfifo(pipe)
     with subprocess.Popen([*command, pipe], stderr=subprocess.PIPE, text=True) as process:
         try:
-            with os.fdopen(wait_until(lambda: _open_if_read(pipe)), "w"):
-                without_core_file(process).send_signal(signal.SIGSEGV)
-                report = process.communicate(timeout=60)[1]
+            wait_until(lambda: _sleeps_with_crash_handler(process))
+            without_core_file(process).send_signal(signal.SIGSEGV)
+            report = process.communicate(timeout=60)[1]
         finally:
             process.kill()
             pipe.unlink()
     assert process.returncode == -signal.SIGSEGV
     heading = rf"{pathlib.Path(command[0]).name} [\d.]+ crashed: signal=SIGSEGV "
-    assert re.match(heading + r".*::.* main\n", report, re.S), report
+    own_frame = r" (quorate|\(anonymous namespace\))::"
+    assert re.match(rf"{heading}.*{own_frame}.* main\n", report, re.S), report
