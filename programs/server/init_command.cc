@@ -39,7 +39,7 @@ connects to no host, and prints only the Redis URL on standard output.
   quorate init --recover db1 db3 db4
 
 A HOST is the DNS name or IP address at which clients and other nodes reach a
-machine. Further names of that machine may follow after commas; its certificate
+node. Further names of that host may follow after commas; its certificate
 is valid for all of them.
 
   --dir DIR         the directory to create. Default: quorate-cluster

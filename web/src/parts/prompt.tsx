@@ -71,7 +71,7 @@ export function Prompt() {
     <>
       <Section
         title="Command prompt"
-        note="runs one command at a time, with your rights"
+        note="runs one command at a time, with your permissions"
         aside={
           <label>
             Keyspace{' '}

@@ -40,7 +40,7 @@ function removal(node: Node): Action {
     danger: true,
     confirm: String(node.id),
     effect: force
-      ? `Node ${node.id} does not respond. It is removed at once, and its ${plural(node.replicas, 'replica')} are made again on other nodes. Do this only if the machine will not come back.`
+      ? `Node ${node.id} does not respond. It is removed at once, and its ${plural(node.replicas, 'replica')} are made again on other nodes. Do this only if the host will not come back.`
       : `Moves ${plural(node.replicas, 'replica')} to other nodes, then removes the node. It ends by itself.`,
     command: `quorate cluster delete-node ${node.id}${force ? ' --force' : ''}`,
     run: async () => moved(await ask(`/cluster/nodes/${node.id}`, { method: 'DELETE', query: { force: force || undefined } })),

@@ -82,7 +82,7 @@ function Workers({ workers }: { workers: Worker[] | null }) {
     <>
       <Section
         title="Workers"
-        note={all.length ? `${count(all.length)}, with ${sum('cpu_used')} of ${sum('cpu')} processors in use` : 'processes that run tasks'}
+        note={all.length ? `${count(all.length)}, with ${sum('cpu_used')} of ${sum('cpu')} CPUs in use` : 'processes that run tasks'}
         aside={all.length > workersShown && <button class="link" onClick={() => showAll(!showsAll)}>{showsAll ? 'Show fewer' : `Show all ${count(all.length)}`}</button>}
       />
       <Table

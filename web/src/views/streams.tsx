@@ -90,7 +90,7 @@ function AllJobs() {
               { title: 'Worker or error', wide: true, class: 'half', cell: (job) => (job.error && job.state !== 'running' ? <span class="cut">{firstLine(job.error)}</span> : <span class="mono cut">{job.worker ?? ''}</span>) },
             ]}
           />
-          <Section title="Workers" note="processes that run jobs; start more on any machine" />
+          <Section title="Workers" note="processes that run jobs; start more on any host" />
           <Table
             label="Workers"
             rows={workers ?? []}
