@@ -63,11 +63,28 @@ class HostFaults(Faults):
 
     @contextlib.contextmanager
     def fill_disk(self, victim):
-        ballast = victim.data.with_name("ballast")
+        """Like a runaway log, the ballast also takes the space that the node frees."""
+        ballast, has_ended = victim.data.with_name("ballast"), threading.Event()
+
+        def grow(file):
+            excess = shutil.disk_usage(victim.data).free - FREE_BYTES_BELOW_RESERVE
+            if excess > 0:
+                os.posix_fallocate(file.fileno(), ballast.stat().st_size, excess)
+
+        def keep_growing(file):
+            while not has_ended.wait(0.1):
+                with contextlib.suppress(OSError):  # the node may have taken the space first
+                    grow(file)
+
         with open(ballast, "wb") as file:
-            size = shutil.disk_usage(victim.data).free - FREE_BYTES_BELOW_RESERVE
-            os.posix_fallocate(file.fileno(), 0, size)
-        yield
+            grow(file)
+            thread = threading.Thread(target=keep_growing, args=(file,))
+            thread.start()
+            try:
+                yield
+            finally:
+                has_ended.set()
+                thread.join()
         free, reserve = (metric(victim, f"quorate_disk_{n}_bytes") for n in ("free", "reserve"))
         if free >= reserve:
             raise Defect(f"{free} bytes were free, which is not below the reserve of {reserve}")
