@@ -36,6 +36,15 @@ ROUNDS = 3  # the minimum is reported, since a new log segment only adds work
 VALUE = "v" * 100
 BULK_KEYS = 500
 PIPELINE = 16
+LISTED_TASKS = 1000
+LISTED_TASK = {
+    "type": "benchmark",
+    "model": "bert-base-uncased",
+    "hardware": "cuda",
+    "batch_sizes": [1, 2, 4, 8],
+    "priority": 1,
+    "worker_requirements": {"capabilities": ["cuda"]},
+}
 ALLOCATORS = {
     "malloc",
     "calloc",
@@ -59,9 +68,11 @@ class Requests:
         self.redis = connect(node.resp)
         self.http = socket.create_connection(("127.0.0.1", node.http), timeout=60)
 
-    def call(self, method, path, body):
+    def call(self, method, path, body=None):
         """Sends headers and body in one write, so that the node always needs exactly one read."""
         text = body if body is VALUE else json.dumps(body)
+        if body is None:
+            text = ""
         self.http.sendall(
             f"{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept-Encoding: "
             f"identity\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode()
@@ -120,6 +131,11 @@ class Requests:
         said = self.call("POST", "/v1/attempts/report", {"results": results})
         assert said["fates"] == ["counted"]
 
+    def task_list(self, number):
+        for each in range(LISTED_TASKS if number == 0 else 0):
+            self.call("POST", "/api/tasks/submit", {"task_id": f"task-{each}", **LISTED_TASK})
+        assert len(self.call("GET", f"/api/tasks?limit={LISTED_TASKS}")["tasks"]) == LISTED_TASKS
+
 
 # The measured cost is divided by `parts`.
 Row = collections.namedtuple("Row", "about requests parts", defaults=(300, 1))
@@ -136,6 +152,7 @@ ROWS = {
     "cache_put": Row("a put into the cache, over HTTP"),
     "cache_get": Row("CACHE.GET"),
     "task": Row("a task: submit, take, report", 100),
+    "task_list": Row(f"a list of {LISTED_TASKS:,} tasks", 3),
 }
 
 

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <array>
+#include <bit>
 #include <cstdint>
 #include <cstring>
 #include <numeric>
@@ -41,17 +42,35 @@ size_t plain_prefix_length(std::string_view text, IsSpecial is_special) {
 constexpr uint64_t kLowBits = 0x0101010101010101;
 constexpr uint64_t kHighBits = kLowBits * 0x80;
 
-// True if one of the eight bytes is below `bound`, which is at most 128.
-constexpr bool has_byte_below(uint64_t word, uint64_t bound) {
-  return ((word - kLowBits * bound) & ~word & kHighBits) != 0;
+// Returns zero unless one of the eight bytes is below `bound`, which is at most 128. Otherwise the
+// lowest bit of the result lies in the first such byte.
+constexpr uint64_t bytes_below(uint64_t word, uint64_t bound) {
+  return (word - kLowBits * bound) & ~word & kHighBits;
 }
 
-bool needs_escaping(uint64_t word) {
-  return has_byte_below(word, 0x20) || has_byte_below(word ^ kLowBits * '"', 1) ||
-         has_byte_below(word ^ kLowBits * '\\', 1);
+constexpr uint64_t bytes_to_escape(uint64_t word) {
+  return bytes_below(word, 0x20) | bytes_below(word ^ kLowBits * '"', 1) |
+         bytes_below(word ^ kLowBits * '\\', 1);
+}
+
+bool needs_escaping(uint64_t word) { return bytes_to_escape(word) != 0; }
+
+// REQUIRES: eight bytes follow.
+uint64_t word_at(std::string_view text, size_t at) {
+  uint64_t word = 0;
+  std::memcpy(&word, text.data() + at, sizeof(word));
+  return word;
 }
 
 bool has_non_ascii(uint64_t word) { return (word & kHighBits) != 0; }
+
+size_t ascii_prefix_length(std::string_view bytes) {
+  size_t at = plain_prefix_length(bytes, has_non_ascii);
+  while (at < bytes.size() && static_cast<unsigned char>(bytes[at]) < 0x80) {
+    ++at;
+  }
+  return at;
+}
 
 // Returns the length of the first UTF-8 sequence in `bytes`, or 0 if it is invalid.
 size_t utf8_length(std::string_view bytes) {
@@ -121,8 +140,8 @@ std::string_view trim_end(std::string_view text, std::string_view characters) {
 }
 
 bool is_utf8(std::string_view bytes) {
-  for (bytes.remove_prefix(plain_prefix_length(bytes, has_non_ascii)); !bytes.empty();
-       bytes.remove_prefix(plain_prefix_length(bytes, has_non_ascii))) {
+  for (bytes.remove_prefix(ascii_prefix_length(bytes)); !bytes.empty();
+       bytes.remove_prefix(ascii_prefix_length(bytes))) {
     const size_t length = utf8_length(bytes);
     if (length == 0) {
       return false;
@@ -153,7 +172,15 @@ bool is_plain_text(std::string_view bytes) {
 }
 
 size_t unescaped_prefix_length(std::string_view bytes) {
-  size_t at = plain_prefix_length(bytes, needs_escaping);
+  size_t at = 0;
+  // The last word overlaps the one before it.
+  while (bytes.size() >= sizeof(uint64_t) && at < bytes.size()) {
+    at = std::min(at, bytes.size() - sizeof(uint64_t));
+    if (const uint64_t special = bytes_to_escape(word_at(bytes, at)); special != 0) {
+      return at + static_cast<size_t>(std::countr_zero(special)) / 8;
+    }
+    at += sizeof(uint64_t);
+  }
   while (at < bytes.size() && static_cast<unsigned char>(bytes[at]) >= 0x20 && bytes[at] != '"' &&
          bytes[at] != '\\') {
     ++at;

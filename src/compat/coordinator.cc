@@ -305,7 +305,7 @@ std::string_view status_of(const task::TaskView& task) {
 // Writes the state of a task, and then copies the fields with which it was submitted. A list reuses
 // the memory of `members`.
 void write_task(const task::TaskView& task, std::vector<JsonMember>& members, JsonWriter& json) {
-  constexpr std::string_view kReservedFields[] = {
+  static constexpr std::string_view kReservedFields[] = {
       "task_id", "status", "worker_id", "started", "execution_time_seconds",
       "result",  "error",  "why",       "created", "ended"};
   json.field("task_id", json_name(task.name)).field("status", status_of(task));
@@ -339,6 +339,15 @@ void write_task(const task::TaskView& task, std::vector<JsonMember>& members, Js
   }
 }
 
+size_t estimated_json_bytes(const task::TaskPage& page) {
+  constexpr size_t kStateBytes = 200;  // the usual size of the fields before the payload
+  size_t bytes = 0;
+  for (const task::TaskView& task : page.tasks) {
+    bytes += kStateBytes + task.payload.size();
+  }
+  return bytes;
+}
+
 // One request for a list of tasks. It reads pages until it has enough tasks, because a page of a
 // large run may have no match.
 struct TaskListing {
@@ -348,7 +357,8 @@ struct TaskListing {
         return self->call.fail(page.status(), origin);
       }
       // The first task creates the run.
-      if (self->append_page(page.ok() ? *page : task::TaskPage())) {
+      const task::TaskPage empty;
+      if (self->append_page(page.ok() ? *page : empty)) {
         self->options.caller = self->call.options().caller;
         self->read_page(self);
       }
@@ -357,6 +367,7 @@ struct TaskListing {
   // Returns true if another page is needed, and otherwise responds.
   bool append_page(const task::TaskPage& page) {
     bool has_more = page.more;
+    body.reserve(body.size() + estimated_json_bytes(page));
     for (const task::TaskView& task : page.tasks) {
       if (tasks_left == 0) {
         has_more = true;
@@ -376,7 +387,7 @@ struct TaskListing {
       }
     }
     json.end_array().field("more", has_more).field("next", query.after).end_object();
-    send_json(call.responder, body);
+    send_json(call.responder, std::move(body));
     return false;
   }
 
@@ -566,7 +577,7 @@ Status get_status(const Call& call) {
   call.backend.tasks.call(kAllWorkers, call.local_read_options(), object->add(write_worker_totals));
   call.backend.tasks.call(task::Info{task::kRollingRun}, call.local_read_options(),
                           object->add(write_task_totals));
-  object->finish([call](std::string_view text) { send_json(call.responder, text); });
+  object->finish([call](std::string_view text) { send_json(call.responder, std::string(text)); });
   return Status::success();
 }
 

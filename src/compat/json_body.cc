@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <charconv>
+#include <chrono>
 
 #include "base/assert.h"
 #include "base/limits.h"
@@ -16,114 +17,120 @@ namespace quorate::compat {
 namespace {
 
 // Finds the members of an object or array, and checks the syntax of JSON without building values.
+//
+// Each skip function takes the position at which its element begins, and returns the position after
+// it, or kInvalid. Positions are passed by value so that they stay in registers: a list of tasks
+// spends much of its time here.
 class JsonScanner {
  public:
-  explicit JsonScanner(std::string_view text) : text_(text) {}
+  explicit JsonScanner(std::string_view text) : text_(text), has_escapes_(text.contains('\\')) {}
 
   // Adds the members of the container that is the whole text. Returns false if it is not one.
-  bool scan(char opening, std::vector<JsonMember>& members) {
-    return consume(opening) && skip_members(opening, 1, &members) && skip_space() == text_.size();
+  bool scan(char opening, std::vector<JsonMember>& members) const {
+    const size_t at = skip_space(0);
+    return peek(at) == opening && skip_space(skip_container(at, 1, &members)) == text_.size();
   }
 
  private:
-  bool skip_members(char opening, size_t depth, std::vector<JsonMember>* members) {
-    const char closing = opening == '{' ? '}' : ']';
-    if (consume(closing)) {
-      return true;
+  // No element begins at this position, so an error propagates through all later steps.
+  static constexpr size_t kInvalid = std::string_view::npos;
+
+  [[gnu::flatten]] size_t skip_container(size_t at, size_t depth,
+                                         std::vector<JsonMember>* members) const {
+    const bool is_object = peek(at) == '{';
+    const char closing = is_object ? '}' : ']';
+    at = skip_space(at + 1);
+    if (peek(at) == closing) {
+      return at + 1;
     }
-    do {
-      const size_t name_begin = skip_space();
-      if (opening == '{' && !(consume('"') && skip_string())) {
-        return false;
-      }
-      const std::string_view name = text_since(name_begin);
-      if (opening == '{' && !consume(':')) {
-        return false;
-      }
-      const size_t value_begin = skip_space();
-      if (!skip_value(depth)) {
-        return false;
+    while (true) {
+      const size_t name_end = is_object ? skip_string(at) : at;
+      const size_t value_begin = is_object ? skip_space(skip_char(skip_space(name_end), ':')) : at;
+      const size_t value_end = skip_value(value_begin, depth);
+      if (value_end == kInvalid) {
+        return kInvalid;
       }
       if (members != nullptr) {
-        members->push_back({name, text_since(value_begin), text_since(name_begin)});
+        members->push_back({slice(at, name_end), slice(value_begin, value_end),
+                            slice(at, value_end), has_escapes_});
       }
-    } while (consume(','));
-    return consume(closing);
-  }
-  bool skip_value(size_t depth) {
-    if (accept('"')) {
-      return skip_string();
+      at = skip_space(value_end);
+      if (peek(at) != ',') {
+        return skip_char(at, closing);
+      }
+      at = skip_space(at + 1);
     }
-    if (accept('{') || accept('[')) {
-      return depth < limits::kJsonDepthMax && skip_members(text_[at_ - 1], depth + 1, nullptr);
-    }
-    return skip_number() || accept("true") || accept("false") || accept("null");
   }
-  // The opening quote has been consumed.
-  bool skip_string() {
-    while (!accept('"')) {
-      if (static_cast<unsigned char>(peek()) < ' ' || (text_[at_++] == '\\' && !skip_escape())) {
-        return false;
+  [[nodiscard]] size_t skip_value(size_t at, size_t depth) const {
+    switch (peek(at)) {
+      case '"': return skip_string(at);
+      case '{':
+      case '[':
+        return depth < limits::kJsonDepthMax ? skip_container(at, depth + 1, nullptr) : kInvalid;
+      case 't': return skip_word(at, "true");
+      case 'f': return skip_word(at, "false");
+      case 'n': return skip_word(at, "null");
+      default: return skip_number(at);
+    }
+  }
+  [[nodiscard]] size_t skip_string(size_t at) const {
+    for (at = skip_char(at, '"'); at < text_.size(); at = skip_escape(at + 1)) {
+      at += unescaped_prefix_length(slice(at, text_.size()));
+      if (peek(at) != '\\') {
+        return skip_char(at, '"');
       }
     }
-    return true;
+    return kInvalid;
   }
-  bool skip_escape() {
-    if (accept('u')) {
-      return skip_any_of("0123456789abcdefABCDEF", 4) == 4;
+  // The backslash precedes `at`.
+  [[nodiscard]] size_t skip_escape(size_t at) const {
+    if (peek(at) != 'u') {
+      return std::string_view("\"\\/bfnrt").contains(peek(at)) ? at + 1 : kInvalid;
     }
-    return skip_any_of("\"\\/bfnrt", 1) == 1;
+    const std::string_view digits = text_.substr(at + 1, 4);
+    const bool is_hex = digits.find_first_not_of("0123456789abcdefABCDEF") == digits.npos;
+    return digits.size() == 4 && is_hex ? at + 5 : kInvalid;
   }
-  // Consumes nothing unless a valid number follows.
-  bool skip_number() {
-    const size_t begin = at_;
-    accept('-');
-    bool is_valid = (accept('0') || skip_digits()) && (!accept('.') || skip_digits());
-    if (is_valid && (accept('e') || accept('E'))) {
-      skip_any_of("+-", 1);
-      is_valid = skip_digits();
+  [[nodiscard]] size_t skip_number(size_t at) const {
+    if (peek(at) == '-') {
+      ++at;
     }
-    if (!is_valid) {
-      at_ = begin;
+    at = peek(at) == '0' ? at + 1 : skip_digits(at);
+    if (peek(at) == '.') {
+      at = skip_digits(at + 1);
     }
-    return is_valid;
-  }
-  bool skip_digits() {
-    const size_t begin = at_;
-    while (peek() >= '0' && peek() <= '9') {
-      ++at_;
+    if (peek(at) != 'e' && peek(at) != 'E') {
+      return at;
     }
-    return at_ > begin;
+    const bool has_sign = peek(at + 1) == '+' || peek(at + 1) == '-';
+    return skip_digits(at + (has_sign ? 2 : 1));
   }
-  size_t skip_any_of(std::string_view characters, size_t count_max) {
-    const size_t begin = at_;
-    at_ = std::min({text_.find_first_not_of(characters, at_), at_ + count_max, text_.size()});
-    return at_ - begin;
-  }
-  size_t skip_space() {
-    while (accept(' ') || accept('\n') || accept('\r') || accept('\t')) {
+  [[nodiscard]] size_t skip_digits(size_t begin) const {
+    size_t at = begin;
+    while (peek(at) >= '0' && peek(at) <= '9') {
+      ++at;
     }
-    return at_;
+    return at > begin ? at : kInvalid;
   }
-  bool consume(char c) {
-    skip_space();
-    return accept(c);
+  [[nodiscard]] size_t skip_space(size_t at) const {
+    for (char c = peek(at); c <= ' ' && (c == ' ' || c == '\n' || c == '\r' || c == '\t');) {
+      c = peek(++at);
+    }
+    return at;
   }
-  bool accept(char c) { return advance_if(peek() == c, 1); }
-  bool accept(std::string_view word) {
-    return advance_if(text_.substr(at_).starts_with(word), word.size());
+  [[nodiscard]] size_t skip_word(size_t at, std::string_view word) const {
+    return text_.substr(at).starts_with(word) ? at + word.size() : kInvalid;
   }
-  bool advance_if(bool condition, size_t count) {
-    at_ += condition ? count : 0;
-    return condition;
+  [[nodiscard]] size_t skip_char(size_t at, char c) const {
+    return peek(at) == c ? at + 1 : kInvalid;
   }
-  [[nodiscard]] char peek() const { return at_ < text_.size() ? text_[at_] : '\0'; }
-  [[nodiscard]] std::string_view text_since(size_t begin) const {
-    return text_.substr(begin, at_ - begin);
+  [[nodiscard]] char peek(size_t at) const { return at < text_.size() ? text_[at] : '\0'; }
+  [[nodiscard]] std::string_view slice(size_t begin, size_t end) const {
+    return {text_.data() + begin, end - begin};
   }
 
   const std::string_view text_;
-  size_t at_ = 0;
+  const bool has_escapes_;
 };
 
 // Returns the text of each value of an object or array. REQUIRES: `container` is valid JSON.
@@ -187,8 +194,8 @@ Result<std::vector<std::string_view>> JsonBody::raw_items(std::string_view field
 }
 
 bool JsonMember::has_name_in(std::span<const std::string_view> names) const {
-  if (!name.contains('\\')) {
-    return std::ranges::count(names, name.substr(1, name.size() - 2)) > 0;
+  if (!may_have_escapes) {
+    return std::ranges::contains(names, name.substr(1, name.size() - 2));
   }
   boost::system::error_code error;
   const boost::json::value decoded = boost::json::parse(name, error);
@@ -235,6 +242,25 @@ std::string json_name(std::string_view name) {
   return is_utf8(name) ? std::string(name) : percent_encode(name);
 }
 
-std::string iso_time(Stamp time) { return format_utc(time.millis() / 1'000, "%FT%T+00:00"); }
+// A list has thousands of times, and the C library would take a tenth of its CPU time for them.
+std::string iso_time(Stamp time) {
+  const std::chrono::sys_seconds seconds{std::chrono::seconds(time.millis() / 1'000)};
+  const auto midnight = std::chrono::floor<std::chrono::days>(seconds);
+  const std::chrono::year_month_day date(midnight);
+  const std::chrono::hh_mm_ss clock(seconds - midnight);
+  std::string text = "0000-00-00T00:00:00+00:00";
+  const auto write_digits = [&text](size_t last, int64_t number) {
+    for (size_t at = last; number > 0 && at < text.size(); --at, number /= 10) {
+      text[at] = static_cast<char>('0' + number % 10);
+    }
+  };
+  write_digits(3, static_cast<int>(date.year()));
+  write_digits(6, static_cast<unsigned>(date.month()));
+  write_digits(9, static_cast<unsigned>(date.day()));
+  write_digits(12, clock.hours().count());
+  write_digits(15, clock.minutes().count());
+  write_digits(18, clock.seconds().count());
+  return text;
+}
 
 }  // namespace quorate::compat

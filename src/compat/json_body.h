@@ -46,6 +46,7 @@ struct JsonMember {
   std::string_view name;  // with its quotes
   std::string_view value;
   std::string_view text;  // the name, the colon and the value
+  bool may_have_escapes = true;
 
   [[nodiscard]] bool has_name_in(std::span<const std::string_view> names) const;
 };

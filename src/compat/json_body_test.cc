@@ -67,5 +67,12 @@ TEST(json_body, stored_bytes_that_are_not_one_json_value_become_a_string) {
   EXPECT_EQ(written("\xff"), R"("v_base64":"/w==")");
 }
 
+TEST(json_body, times_are_formatted_as_by_the_c_library) {
+  for (int64_t seconds = 0; seconds < int64_t{200} * 365 * 86'400; seconds += 200'003) {
+    ASSERT_EQ(iso_time(Stamp::from_micros(seconds * 1'000'000 + 999'999)),
+              format_utc(seconds, "%FT%T+00:00"));
+  }
+}
+
 }  // namespace
 }  // namespace quorate::compat

@@ -42,8 +42,8 @@ void Call::send_with_origin(http::Response response, const AnswerOrigin& origin)
   responder.send(std::move(response));
 }
 
-void send_json(const http::Responder& responder, std::string_view text) {
-  responder.send({.body = std::string(text) + '\n'});
+void send_json(const http::Responder& responder, std::string text) {
+  responder.send({.body = std::move(text) + '\n'});
 }
 
 http::Responder with_added_fields(http::Responder responder, FieldAppender append_fields) {

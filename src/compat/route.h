@@ -138,7 +138,7 @@ class MergedObject {
 };
 
 // Responds with any JSON text.
-void send_json(const http::Responder& responder, std::string_view text);
+void send_json(const http::Responder& responder, std::string text);
 // Returns a Responder that lets `append_fields` add fields to the JSON object of the response.
 using FieldAppender = UniqueFunction<void(const http::Response& response, JsonWriter& json)>;
 [[nodiscard]] http::Responder with_added_fields(http::Responder responder,

@@ -63,7 +63,7 @@ Status get_node_status(const Call& call) {
                                json.field("total_queues", page->queues.size()).end_object();
                              }
                            }));
-  object->finish([call](std::string_view text) { send_json(call.responder, text); });
+  object->finish([call](std::string_view text) { send_json(call.responder, std::string(text)); });
   return Status::success();
 }
 

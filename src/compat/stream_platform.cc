@@ -52,7 +52,7 @@ auto respond_with_array(const Call& call, Write write) {
     JsonWriter json(text);
     write(*page, json.begin_array());
     json.end_array();
-    send_json(call.responder, text);
+    send_json(call.responder, std::string(text));
   };
 }
 

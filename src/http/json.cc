@@ -1,9 +1,34 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "http/json.h"
 
+#include <algorithm>
+#include <utility>
+
 #include "base/text.h"
 
 namespace quorate::http {
+namespace {
+
+// Appends `text` as a JSON string, between the optional comma and colon. Most texts are short and
+// need no escapes, and one append costs much less for them than five.
+void append_delimited(bool has_comma, std::string_view text, bool has_colon, std::string& out) {
+  constexpr size_t kShortBytesMax = 256;
+  if (text.size() > kShortBytesMax || unescaped_prefix_length(text) != text.size()) {
+    out.append(has_comma ? 1 : 0, ',');
+    append_json_text(text, out);
+    out.append(has_colon ? 1 : 0, ':');
+    return;
+  }
+  char buffer[kShortBytesMax + 4];
+  buffer[0] = ',';
+  buffer[1] = '"';
+  char* end = std::ranges::copy(text, buffer + 2).out;
+  *end++ = '"';
+  *end = ':';
+  out += std::string_view(buffer + (has_comma ? 0 : 1), end + (has_colon ? 1 : 0));
+}
+
+}  // namespace
 
 void append_json_text(std::string_view text, std::string& out) {
   out += '"';
@@ -52,16 +77,12 @@ JsonWriter& JsonWriter::close(char bracket) {
 }
 
 JsonWriter& JsonWriter::key(std::string_view name) {
-  before_value();
-  append_json_text(name, out_);
-  out_ += ':';
-  needs_comma_ = false;
+  append_delimited(std::exchange(needs_comma_, false), name, true, out_);
   return *this;
 }
 
 JsonWriter& JsonWriter::text(std::string_view value) {
-  before_value();
-  append_json_text(value, out_);
+  append_delimited(std::exchange(needs_comma_, true), value, false, out_);
   return *this;
 }
 
@@ -70,7 +91,7 @@ JsonWriter& JsonWriter::signed_number(int64_t value) { return raw(std::to_string
 JsonWriter& JsonWriter::boolean(bool value) { return raw(value ? "true" : "false"); }
 JsonWriter& JsonWriter::null() { return raw("null"); }
 
-JsonWriter& JsonWriter::raw(std::string_view json) {
+[[gnu::flatten]] JsonWriter& JsonWriter::raw(std::string_view json) {
   before_value();
   out_ += json;
   return *this;

@@ -353,8 +353,8 @@ TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& ta
       .retry_at = task_status.state == TaskState::kDelayed ? task_status.deadline : Stamp(),
       .created_at = task.spec.created_at,
       .ended_at = task_status.ended_at};
-  if (const Worker* const worker = scheduler.find_worker(run.pool->name, last.worker)) {
-    view.address = worker->record->address;
+  if (const auto worker = run.pool->workers.find(last.worker); worker != run.pool->workers.end()) {
+    view.address = worker->second.record->address;
   }
   if (!with_details) {
     return view;
@@ -431,6 +431,21 @@ Answer find_named_task(const SchedulerIndex& scheduler, const ListResults& query
   return TaskPage{.tasks = {std::move(view)}};
 }
 
+// Reads the task whose first record is at the cursor, and moves the cursor past its last record.
+// That costs much less than two lookups for each task of a list.
+Task read_task(Table::Cursor& cursor, TaskNumber number) {
+  ASSERT(cursor.valid(), "the tasks of a run must be numbered consecutively");
+  const std::string_view spec_key = cursor.key();
+  const std::string_view prefix = spec_key.substr(0, spec_key.size() - sizeof(TaskRecordKind));
+  Task task{number, decode_record<Submit::Task>(cursor.record())};
+  for (cursor.next(); cursor.valid() && cursor.key().starts_with(prefix); cursor.next()) {
+    if (static_cast<TaskRecordKind>(cursor.key()[prefix.size()]) == TaskRecordKind::kStatus) {
+      task.task_status = decode_record<TaskStatus>(cursor.record());
+    }
+  }
+  return task;
+}
+
 Answer answer_query(const SchedulerIndex& scheduler, const ListResults& query) {
   const Run* const run = scheduler.find_run(query.pool, query.run);
   if (run == nullptr) {
@@ -440,6 +455,11 @@ Answer answer_query(const SchedulerIndex& scheduler, const ListResults& query) {
   WaitExplainer explainer;
   size_t bytes = 0;
   uint64_t scanned = 0;
+  if (query.state_filter == ListResults::StateFilter::kAll) {
+    page.tasks.reserve(std::min<uint64_t>(page_size_for(query.limit), run->record->tasks));
+  }
+  Table::Cursor cursor = scheduler.table().at_or_after(task_key(
+      run->number, TaskNumber(static_cast<uint32_t>(query.after + 1)), TaskRecordKind::kSpec));
   // `query.after` comes from the client, so adding 1 may overflow. `at > query.after` detects that.
   for (uint64_t at = query.after + 1; at > query.after && at <= run->record->tasks; ++at) {
     if (page.tasks.size() == page_size_for(query.limit) || bytes > limits::kScanBytesMax ||
@@ -448,7 +468,7 @@ Answer answer_query(const SchedulerIndex& scheduler, const ListResults& query) {
       page.next = at - 1;
       break;
     }
-    const Task task = scheduler.task_of(*run, TaskNumber(static_cast<uint32_t>(at)));
+    const Task task = read_task(cursor, TaskNumber(static_cast<uint32_t>(at)));
     TaskView view = view_of(scheduler, *run, task, query.details);
     if (matches_filter(view, query.state_filter)) {
       view.wait_reason = explain_wait(scheduler, *run, task, explainer);
