@@ -18,6 +18,7 @@
 #include "programs/sim/workloads/redis_workload.h"
 #include "programs/sim/workloads/register_workload.h"
 #include "programs/sim/workloads/services.h"
+#include "programs/sim/workloads/skewed_workload.h"
 #include "programs/sim/workloads/stream_workload.h"
 #include "programs/sim/workloads/task_workload.h"
 #include "programs/sim/workloads/volatile_workload.h"
@@ -59,7 +60,8 @@ class Simulation {
         redis_cache_workload_(cluster_, redis_cache_keyspace_),
         queue_admin_workload_(cluster_),
         volatile_workload_(cluster_),
-        waiter_workload_(cluster_) {
+        waiter_workload_(cluster_),
+        skewed_workload_(cluster_) {
     world_.set_after_event([this](IncarnationId incarnation) { after_event(incarnation); });
   }
   ~Simulation() {
@@ -236,7 +238,8 @@ class Simulation {
   QueueAdminWorkload queue_admin_workload_;
   VolatileWorkload volatile_workload_;
   WaiterWorkload waiter_workload_;
-  const ActiveWorkload workloads_[17] = {
+  SkewedWorkload skewed_workload_;
+  const ActiveWorkload workloads_[18] = {
       {register_workload_, "does not answer"},
       {lock_workload_, "does not release its locks"},
       {queue_workload_, "does not empty its queues"},
@@ -253,7 +256,8 @@ class Simulation {
       {redis_cache_workload_, "does not respond to the clients of its cache"},
       {queue_admin_workload_, "does not respond to the administrator"},
       {volatile_workload_, "does not serve its volatile keyspaces"},
-      {waiter_workload_, "does not serve its waiting clients"}};
+      {waiter_workload_, "does not serve its waiting clients"},
+      {skewed_workload_, ""}};
   std::string failure_;
 };
 

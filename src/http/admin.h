@@ -60,6 +60,7 @@ struct GroupStatus {
   NodeId leader;  // none if this node does not know the leader
   Term term;
   Duration leader_uptime = {};  // how long this node has seen `leader` in `term`
+  std::optional<uint64_t> requests_per_second = {};  // as last reported by the leader
   std::vector<NodeId> voters;
   std::vector<NodeId> learners;
   NodeId pinned;             // the node to which the operator has pinned the leader

@@ -66,6 +66,9 @@ void write_group(const GroupStatus& group, JsonWriter& json) {
   if (!group.leader.none()) {
     json.field("leader_uptime_seconds", group.leader_uptime.millis() / 1000);
   }
+  if (group.requests_per_second.has_value()) {
+    json.field("requests_per_second", *group.requests_per_second);
+  }
   write_ids("voters", group.voters, json);
   write_ids("learners", group.learners, json);
   json.field("pinned", group.pinned.value()).field("volatile", group.has_volatile_keys);

@@ -17,6 +17,9 @@ uint8_t level_of(const Command& command) {
       put != nullptr && std::ranges::any_of(put->principal.grants, denies_scripting)) {
     return kLevel6;
   }
+  if (std::holds_alternative<MoveLeaders>(command)) {
+    return kLevel6;
+  }
   return command.index() >= verb::position_of<CreateKeyspace, Command>() ? kLevel4 : 0;
 }
 

@@ -339,16 +339,40 @@ struct ExpireTokens {
   static void fields(auto&, auto&) {}
 };
 
+struct LeaderMove {
+  GroupId group;
+  NodeId source;
+  NodeId target;
+
+  bool operator==(const LeaderMove&) const = default;
+  static void fields(auto& self, auto& io) {
+    io("group", self.group);
+    io("source", self.source);
+    io("target", self.target);
+  }
+};
+
+// Changes preferred leaders to balance the load (load_balancer.h). A move is ignored if `source` is
+// no longer the preferred leader, or if may_lead_for_load() forbids it. A move lasts until it
+// breaks such a rule, or until the placement chooses another leader for the group, as for a new
+// node.
+struct MoveLeaders {
+  std::vector<LeaderMove> moves;
+
+  bool operator==(const MoveLeaders&) const = default;
+  static void fields(auto& self, auto& io) { io("moves", self.moves); }
+};
+
 using Command =
     std::variant<Bootstrap, AddNode, ActivateNode, SetNodeAddresses, SetNodeWeight, DrainNode,
                  ResumeNode, RemoveNode, ReplaceNode, SetNodeDead, SetReplication, ReportGroups,
                  Rebalance, CreateObject, DeleteObject, PutPrincipal, DeletePrincipal, ChangeObject,
                  SetNodeLocation, SetLeaderZones, EvictNode, CreateKeyspace, PinLeader,
-                 ReportGroupUse, ExpireTokens>;
+                 ReportGroupUse, ExpireTokens, MoveLeaders>;
 
 // This format level adds CreateKeyspace and the commands after it, and lets tokens expire.
 inline constexpr uint8_t kLevel4 = 4;
-// This format level lets a grant deny rights::kScripting.
+// This format level adds MoveLeaders, and lets a grant deny rights::kScripting.
 inline constexpr uint8_t kLevel6 = 6;
 // Returns the format level that the command needs.
 [[nodiscard]] uint8_t level_of(const Command& command);

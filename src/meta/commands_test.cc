@@ -59,7 +59,8 @@ std::vector<Command> every_command() {
           CreateKeyspace{{ServiceId::kKv, "shop", 1, "o"}, 1, {{GroupId(2), 7}}},
           PinLeader{GroupId(3), NodeId(4)},
           ReportGroupUse{GroupId(3), {true, NodeId(4)}},
-          ExpireTokens{}};
+          ExpireTokens{},
+          MoveLeaders{{{GroupId(3), NodeId(1), NodeId(4)}}}};
 }
 
 std::vector<Query> every_query() {
@@ -85,7 +86,7 @@ std::vector<Success> every_success() {
           MapFound{map}};
 }
 
-TEST(meta_level, only_a_denial_of_scripts_needs_format_level_6) {
+TEST(meta_level, only_a_denial_of_scripts_makes_a_principal_need_format_level_6) {
   PutPrincipal put;
   put.principal.grants.resize(2);
   put.principal.grants[0].denied_categories = rights::kDangerous;

@@ -500,13 +500,20 @@ std::string State::encode_header() const {
   std::string bytes;
   encode(map(), bytes);
   write_value(object_id_last_, bytes);
-  // Only commands of kLevel4 set a rule, so older releases never meet this list.
+  // Only commands of kLevel4 set a rule, and only those of kLevel6 set a leader by count. So older
+  // releases never meet these lists.
   std::vector<LeaderRule> rules;
+  std::vector<NodeId> leaders;
   for (const Group& group : map().groups) {
     rules.push_back(group.leader_rule);
+    leaders.push_back(group.leader_by_count);
   }
-  if (rules != std::vector<LeaderRule>(rules.size())) {
+  const bool has_leaders = !std::ranges::all_of(leaders, &NodeId::none);
+  if (has_leaders || rules != std::vector<LeaderRule>(rules.size())) {
     write_value(rules, bytes);
+  }
+  if (has_leaders) {
+    write_value(leaders, bytes);
   }
   return bytes;
 }
@@ -571,6 +578,11 @@ Status State::try_parse_header() {
   if (header.remaining() > 0 && header.varint() == map.groups.size()) {
     for (Group& group : map.groups) {
       fields("", group.leader_rule);
+    }
+  }
+  if (header.remaining() > 0 && header.varint() == map.groups.size()) {
+    for (Group& group : map.groups) {
+      fields("", group.leader_by_count);
     }
   }
   if (hash != hash64(bytes) || !is_known_version || !header.done()) {

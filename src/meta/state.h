@@ -4,7 +4,7 @@
 // for an object or "p" for a principal (a user or token), then the kind as one byte, then the name.
 //
 // Snapshot image: header length u32, hash of the header u64, header (format version, map, last
-// object id, leader rules), and then the image of the table.
+// object id, leader rules, leaders by count), and then the image of the table.
 #pragma once
 
 #include <map>

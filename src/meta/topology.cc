@@ -43,6 +43,16 @@ bool is_strictly_ascending(const std::vector<NodeId>& nodes) {
   return true;
 }
 
+NodeId leader_by_count(const Group& group) {
+  return group.leader_by_count.none() ? group.preferred_leader : group.leader_by_count;
+}
+
+// Returns the position of the node's zone in Settings::leader_zones; lower is better.
+size_t leader_rank(const ClusterMap& map, const Node& node) {
+  const std::vector<std::string>& zones = map.settings.leader_zones;
+  return static_cast<size_t>(std::ranges::find(zones, node.location.zone) - zones.begin());
+}
+
 Status check_addresses(const Addresses& addresses) {
   if (addresses.raft.empty()) {
     return make_error(Code::kInvalidArgument, "a node must have a raft address");
@@ -458,6 +468,26 @@ Answer Topology::apply(const ReportGroupUse& command, Stamp) {
   return Success(replan());
 }
 
+Answer Topology::apply(const MoveLeaders& command, Stamp) {
+  uint64_t moved = 0;
+  for (const auto& [id, source, target] : command.moves) {
+    Group* const group = map_.group(id);
+    if (group == nullptr || group->preferred_leader != source || target == source ||
+        !may_lead_for_load(map_, *group, target)) {
+      continue;
+    }
+    const NodeId by_count = leader_by_count(*group);
+    group->leader_by_count = by_count == target ? NodeId() : by_count;
+    group->preferred_leader = target;
+    ++group->epoch;
+    ++moved;
+  }
+  if (moved > 0) {
+    bump_generation();
+  }
+  return Success(PlacementResult{0, moved, map_.generation});
+}
+
 // ---- placement, eviction and reports ------------------------------------------------------------
 
 namespace {
@@ -471,11 +501,8 @@ PlacementInput placement_input_of(const ClusterMap& map, bool for_meta_group) {
   input.replication = map.settings.replication;
   for (const Node& node : map.nodes) {
     if (node.state == NodeState::kActive && (for_meta_group || node.weight > 0)) {
-      const std::vector<std::string>& zones = map.settings.leader_zones;
-      const auto rank =
-          static_cast<size_t>(std::ranges::find(zones, node.location.zone) - zones.begin());
-      input.nodes.push_back(
-          {node.id, std::max<uint32_t>(node.weight, 1), !node.dead, node.location, rank});
+      input.nodes.push_back({node.id, std::max<uint32_t>(node.weight, 1), !node.dead, node.location,
+                             leader_rank(map, node)});
     }
   }
   return input;
@@ -502,6 +529,16 @@ bool needs_node(const Group& group, NodeId node) {
     return contains(group.initial_members, node);
   }
   return group.id != kMetaGroup && contains(group.reported.members.learners, node);
+}
+
+// The leader by count is in the best zone that has a live voter.
+bool may_lead_for_load(const ClusterMap& map, const Group& group, NodeId id) {
+  const Node* const node = map.node(id);
+  const Node* const by_count = map.node(leader_by_count(group));
+  return node != nullptr && by_count != nullptr && !node->dead &&
+         contains(group.desired_voters, id) && group.leader_rule.pinned.none() &&
+         group.leader_rule.use.volatile_leader.none() &&
+         leader_rank(map, *node) <= leader_rank(map, *by_count);
 }
 
 // Evicting a dead node recreates its replicas on other nodes. That is refused if more than a third
@@ -692,6 +729,9 @@ void Topology::reassign_replicas(Node& source, Node& target, Stamp now) {
       group.preferred_leader = target.id;
       changed = true;
     }
+    if (group.leader_by_count == source.id) {
+      group.leader_by_count = target.id;
+    }
     if (changed) {
       std::ranges::sort(group.desired_voters);
       ++group.epoch;
@@ -771,7 +811,7 @@ PlacementResult Topology::replan_data() {
   std::vector<LeaderRule> rules;
   for (size_t i = 1; i < map_.groups.size(); ++i) {
     current.push_back(map_.groups[i].desired_voters);
-    leaders.push_back(map_.groups[i].preferred_leader);
+    leaders.push_back(leader_by_count(map_.groups[i]));
     rules.push_back(map_.groups[i].leader_rule);
   }
   Placement wanted = place_replicas(input, current);
@@ -783,12 +823,16 @@ PlacementResult Topology::replan_data() {
         ++result.replicas_moved;
       }
     }
-    if (group.preferred_leader != leaders[i - 1]) {
+    const bool has_new_voters = std::exchange(group.desired_voters, wanted[i - 1]) != wanted[i - 1];
+    const bool has_new_leader =
+        leader_by_count(group) != leaders[i - 1] ||
+        (!group.leader_by_count.none() && !may_lead_for_load(map_, group, group.preferred_leader));
+    if (has_new_leader) {
+      group.preferred_leader = leaders[i - 1];
+      group.leader_by_count = NodeId();
       ++result.leaders_moved;
     }
-    if (group.desired_voters != wanted[i - 1] || group.preferred_leader != leaders[i - 1]) {
-      group.desired_voters = std::move(wanted[i - 1]);
-      group.preferred_leader = leaders[i - 1];
+    if (has_new_voters || has_new_leader) {
       ++group.epoch;
     }
   }
@@ -845,6 +889,7 @@ void Topology::check_invariants() const {
       ASSERT(!map_.node(group.preferred_leader)->dead,
              "the preferred leader must not be a dead node");
     }
+    ASSERT(group.leader_by_count.none() || may_lead_for_load(map_, group, group.preferred_leader));
     ASSERT(i < 2 || group.desired_voters.size() == map_.groups[1].desired_voters.size());
   }
   ASSERT(slot == (map_.groups.empty() ? 0 : kSlots));

@@ -41,6 +41,7 @@ class Topology {
   Answer apply(const EvictNode& command, Stamp now);
   Answer apply(const PinLeader& command, Stamp now);
   Answer apply(const ReportGroupUse& command, Stamp now);
+  Answer apply(const MoveLeaders& command, Stamp now);
 
   [[nodiscard]] const ClusterMap& map() const { return map_; }
   [[nodiscard]] bool bootstrapped() const { return map_.settings.cluster_id != 0; }
@@ -76,6 +77,9 @@ class Topology {
 // be drained before it is removed. Learners of the meta group do not count, because every node is
 // at least a learner of that group.
 [[nodiscard]] bool needs_node(const Group& group, NodeId node);
+// Returns true if load may make the node the group's preferred leader. Pins, volatile keys and the
+// leader zones take precedence over load.
+[[nodiscard]] bool may_lead_for_load(const ClusterMap& map, const Group& group, NodeId node);
 // Returns ok if the dead node's replicas may be recreated on other nodes, and otherwise an error
 // that says why not.
 [[nodiscard]] Status check_can_evict(const ClusterMap& map, NodeId node);

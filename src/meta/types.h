@@ -6,7 +6,7 @@
 //   initial_members   the founding members: the configuration at index 0 of its log
 //   desired_voters    the nodes that should have its replicas; computed by placement.h
 //   reported          the nodes that have its replicas, as last reported by the group's leader
-//   preferred_leader  the node that should lead the group, so that leaders are spread evenly
+//   preferred_leader  the node that should lead the group, so that leaders and load are spread
 #pragma once
 
 #include <array>
@@ -170,6 +170,9 @@ struct Group {
   uint64_t epoch = 0;                   // grows when wanted, learners or preferred change
   ReportedMembership reported;
   LeaderRule leader_rule;  // not in fields(), whose encoding is frozen; see State::encode_header()
+  // Zero, unless load has moved the preferred leader (MoveLeaders). It is then the node that would
+  // lead if only the number of leaders counted. It is not in fields() either.
+  NodeId leader_by_count = {};
 
   bool operator==(const Group&) const = default;
   static void fields(auto& self, auto& io) {

@@ -360,6 +360,21 @@ Duration Node::typical_flush_time() const {
   return std::min(peers_.report_of(id()).flush_time, slowest_peer);
 }
 
+void Node::measure_loads() {
+  const Duration elapsed = context_.now - loads_measured_at_;
+  if (elapsed < meta::LoadBalancer::kSampleInterval) {
+    return;
+  }
+  loads_measured_at_ = context_.now;
+  meta::GroupLoads loads;
+  replicas_.for_each([&](Group& replica) {
+    if (const meta::GroupLoad load = replica.take_load(elapsed); load.requests() > 0) {
+      loads[replica.id()] = load;
+    }
+  });
+  peers_.set_own_loads(std::move(loads));
+}
+
 void Node::send_heartbeats() {
   if (!failure().ok()) {
     // The node has failed, but the process may stay up. Send no heartbeats, so that the peers
@@ -373,6 +388,7 @@ void Node::send_heartbeats() {
     });
   }
   check_clock_skew();
+  measure_loads();
   peers_.own_report().flush_time = flush_latencies_.median(context_.now);
   peers_.own_report().sync_time = sync_latencies_.median(context_.now);
   storage_.set_disk_latency(peers_.own_report().sync_time);

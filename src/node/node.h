@@ -213,6 +213,7 @@ class Node final : public state::Proposer,
   void tick();
   [[nodiscard]] Duration typical_flush_time() const;
   void send_heartbeats();
+  void measure_loads();
   void check_clock_skew();
   [[nodiscard]] HeartbeatReport::TimestampSkew detect_timestamp_skew() const;
   [[nodiscard]] bool is_cluster_time_skewed(HeartbeatReport::TimestampSkew own_skew) const;
@@ -248,6 +249,7 @@ class Node final : public state::Proposer,
   // clock. Empty while the node is starting.
   std::optional<bool> is_clock_skewed_;
   Instant skew_check_at_;
+  Instant loads_measured_at_ = context_.now;
   bool has_restarted_ = false;  // the data directory belonged to a cluster at the start
   std::vector<rpc::FrameItem> frame_items_;  // scratch space for the frame being read
   ObjectLifetime lifetime_;

@@ -207,6 +207,7 @@ void PlacementDriver::reconcile() {
   reconcile_own_record(*map);
   update_node_liveness(*map);
   choose_replication(*map);
+  balance_load(*map);
 }
 
 // ---- as any node --------------------------------------------------------------------------------
@@ -647,6 +648,27 @@ void PlacementDriver::evict_dead_nodes(const meta::ClusterMap& map) {
         meta::check_can_evict(map, node.id).ok()) {
       return propose_if_idle(meta::EvictNode{node.id});
     }
+  }
+}
+
+// If the command is lost, the balancer finds the imbalance again.
+void PlacementDriver::balance_load(const meta::ClusterMap& map) {
+  if (!is_leader(meta::kMetaGroup) || node_.active_level() < meta::kLevel6) {
+    return load_balancer_.reset();
+  }
+  if (now_ < next_load_sample_ || command_in_flight_) {
+    return;
+  }
+  next_load_sample_ = now_ + meta::LoadBalancer::kSampleInterval;
+  const Peers& peers = node_.peers();
+  const auto can_take_over = [&](NodeId source, NodeId target) {
+    return peers.is_alive(target) && !nodes_awaiting_replicas_.contains(target) &&
+           peers.report_of(target).can_take_over_from(peers.report_of(source));
+  };
+  std::vector<meta::LeaderMove> moves =
+      load_balancer_.add_sample(map, peers.all_loads(), now_, can_take_over);
+  if (!moves.empty()) {
+    propose_if_idle(meta::MoveLeaders{std::move(moves)});
   }
 }
 

@@ -9,8 +9,9 @@
 //                       itself after joining (ActivateNode), and reports a new address or site
 //   a group's leader    moves its group towards the wanted placement step by step (meta/plan.h),
 //                       and reports its term, committed configurations and use to the meta group
-//   the meta group's    bootstraps the cluster, chooses its replication factor, and reports and
-//   (group 0) leader    evicts nodes that have stopped sending heartbeats
+//   the meta group's    bootstraps the cluster, chooses its replication factor, reports and
+//   (group 0) leader    evicts nodes that have stopped sending heartbeats, and balances the leaders
+//                       by their load (meta/load_balancer.h)
 //
 // A reconcile pass compares the actual placement with the wanted one every `reconcile_interval`. It
 // is cheap while nothing changes, because it examines only the groups that this node leads and that
@@ -41,6 +42,7 @@
 #include "env/clock.h"
 #include "env/timer.h"
 #include "meta/commands.h"
+#include "meta/load_balancer.h"
 #include "meta/plan.h"
 #include "meta/state.h"
 #include "node/node.h"
@@ -66,6 +68,8 @@ struct PlacementOptions {
   Duration evict_after = Duration::seconds(600);
   Duration balance_after = Duration::seconds(3);
   Duration balance_interval = Duration::millis(300);
+  // Load moves a leader only off a node that does the work of at least this many writes per second.
+  uint64_t balance_writes_min = 1'000;
   Duration destroy_after = Duration::seconds(5);
   // The maximum number of replicas that may move to or from one node at a time. Each move copies a
   // group's whole state over the network.
@@ -156,6 +160,7 @@ class PlacementDriver {
   [[nodiscard]] bool is_node_needed() const;
   void update_node_liveness(const meta::ClusterMap& map);
   void evict_dead_nodes(const meta::ClusterMap& map);
+  void balance_load(const meta::ClusterMap& map);
   void propose_if_idle(const meta::Command& command);
   void propose_at_level(const meta::Command& command, uint8_t level, Done done,
                         bool is_internal = false);
@@ -190,6 +195,8 @@ class PlacementDriver {
   std::map<GroupId, Instant> removable_since_;  // replicas that may be destroyed, and since when
   std::map<NodeId, NodeLiveness> liveness_;
   Instant next_balance_;
+  meta::LoadBalancer load_balancer_{options_.balance_writes_min};
+  Instant next_load_sample_;
   Instant last_needed_at_;  // when the cluster or a group last needed this node
   std::vector<meta::GroupReport> reports_;
   bool report_in_flight_ = false;

@@ -367,6 +367,9 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
         (!is_alive(group_status.leader) || 2 * live_voter_count <= group_status.voters.size())) {
       group_status.leader = NodeId();
     }
+    group_status.requests_per_second = deps_.node.peers()
+                                           .load_of(group_status.id, group_status.leader)
+                                           .transform(&meta::GroupLoad::requests);
     status.groups.push_back(std::move(group_status));
   }
 }

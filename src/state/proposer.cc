@@ -18,6 +18,7 @@ void Proposer::propose_despite_overload(Command command, Done done) {
               return done(status, answer, origin);
             }
             command.body = body;
+            command.claim = {};
             propose_despite_overload(command, std::move(done));
           });
 }

@@ -42,7 +42,8 @@ struct Command {
   uint8_t level = 0;        // the format level that the command needs; see kFormatLevel
   // True if the node needs the command for its own work, so that no client's rights are involved.
   bool is_internal = false;
-  NodeId origin_node = {};  // the peer that has forwarded it; only a node sets this
+  NodeId origin_node = {};      // the peer that has forwarded it; only a node sets this
+  std::string_view claim = {};  // an encoded Claim (claim.h), or empty; copied like `body`
 };
 
 enum class Consistency : uint8_t {

@@ -45,7 +45,8 @@ void ApiBase::send_command(GroupId group, Encodable command, const CallOptions& 
                                    .timeout = options.timeout,
                                    .key = options.key,
                                    .level = level,
-                                   .is_internal = options.is_internal};
+                                   .is_internal = options.is_internal,
+                                   .claim = options.claim};
   if (options.is_internal) {
     proposer_.propose_despite_overload(proposal, std::move(done));
   } else {

@@ -200,6 +200,9 @@ class Api : public ApiBase {
   void run_step(std::shared_ptr<StepwiseCall<V>> stepwise_call, const CallOptions& options);
   template <class V>
   uint64_t wait(const V& verb, const CallOptions& options, DoneOf<V> done);
+  // Returns the encoded claim (state/claim.h) of the wait's next attempt, or nothing.
+  template <class V>
+  [[nodiscard]] std::string claim_of(const RetainedCall<V>& retained, uint64_t wait_id) const;
 
   template <class Answer>
   [[nodiscard]] static Result<Answer> extract_answer(typename M::Answer& response) {
@@ -437,7 +440,28 @@ struct Api<M>::RetainedCall {
   CallOptions options;
   DoneOf<V> done;
   uint64_t partitions = 1;  // the object's number of partitions when the call began to wait
+
+  // True if the call blocks, and its next attempt has no effect while nothing is ready.
+  [[nodiscard]] bool is_consume_only() const {
+    if constexpr (kHooksOf<V>.is_consume_only) {
+      return verb->is_consume_only() && options.fence.none() && options.wait_until != Instant();
+    }
+    return false;
+  }
 };
+
+template <class M>
+template <class V>
+std::string Api<M>::claim_of(const RetainedCall<V>& retained, uint64_t wait_id) const {
+  if constexpr (kHooksOf<V>.is_consume_only) {
+    if (retained.is_consume_only()) {
+      std::string empty_answer;
+      write_answer(typename M::Answer(typename V::Answer()), empty_answer);
+      return waiters().claim_of(wait_id, empty_answer);
+    }
+  }
+  return {};
+}
 
 template <class M>
 template <class V>
@@ -522,19 +546,18 @@ Waiters::Wait Api<M>::make_wait(GroupId group, std::shared_ptr<RetainedCall<V>> 
   if constexpr (kHooksOf<V>.items_max) {
     items_max = retained->verb->items_max();
   }
-  bool is_consume_only = false;
-  if constexpr (kHooksOf<V>.is_consume_only) {
-    is_consume_only = retained->verb->is_consume_only() && retained->options.fence.none();
-  }
   return {.group = group,
           .subject = subject_of_wait(*retained->verb),
           .tag = tag_of_wait<M>(*retained->verb),
           .items_max = items_max,
-          .is_consume_only = is_consume_only,
+          .is_consume_only = retained->is_consume_only(),
           .deadline = retained->options.wait_until,
           .attempt =
-              [retained, on_attempt_answer, send](uint64_t id) {
-                send(*retained->verb, retained->options,
+              [this, retained, on_attempt_answer, send](uint64_t id) {
+                const std::string claim = claim_of(*retained, id);
+                CallOptions options = retained->options;
+                options.claim = claim;
+                send(*retained->verb, options,
                      [on_attempt_answer, id](const Result<typename V::Answer>& answer,
                                              const AnswerOrigin& origin) {
                        on_attempt_answer(id, answer, origin);

@@ -45,6 +45,7 @@ struct CallOptions {
   Instant wait_until = {};
   uint32_t retained_user_hash = 0;  // takes the place of `caller` in a copy that outlives call()
   bool is_internal = false;         // see state::Command::is_internal
+  std::string_view claim = {};  // see state::Command::claim; set for an attempt of a blocking call
 
   // Returns the value for Query::user_hash.
   [[nodiscard]] uint32_t user_hash() const {

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/assert.h"
+#include "state/claim.h"
 #include "state/registry.h"
 
 namespace quorate::verb {
@@ -201,6 +202,11 @@ void Waiters::attempt(uint64_t id) {
   }
   blocked->retry_at = Instant();
   blocked->wait.attempt(id);
+}
+
+std::string Waiters::claim_of(uint64_t id, std::string_view empty_answer) const {
+  const Wait& wait = waits_.at(id)->wait;
+  return state::encode_claim({wait.subject, wait.items_max, empty_answer});
 }
 
 // While a client's request is in flight, this node counts the items that it asks for as reserved,

@@ -7,7 +7,8 @@
 // many items of the subject are ready (AnyMachine::ready_count()), and lets that many clients retry
 // their command, the oldest first. An attempt in flight reserves the items that it may take, so
 // that two clients do not retry for the same message. Without a local replica, it asks the leader
-// instead (registry.h). A client ends with an error if all of its groups are lost.
+// instead (registry.h). Between the clients of different nodes, the leader decides by their claims
+// (state/claim.h). A client ends with an error if all of its groups are lost.
 //
 //   add() --> attempt --> end_attempt(kEmpty) --> idle --> attempt --> end_attempt(kServed)
 //                                                  \--> deadline: expire(), or a last attempt
@@ -89,6 +90,8 @@ class Waiters final : public Polled, private AppliedListener {
   // Call this when the response to a command that Wait::attempt has sent arrives. Returns what the
   // caller must do with it. `index` is the log index of the state that produced the response.
   [[nodiscard]] NextAction end_attempt(uint64_t id, Outcome outcome, Index index);
+  // Returns the encoded claim (state/claim.h) for the attempt `id`.
+  [[nodiscard]] std::string claim_of(uint64_t id, std::string_view empty_answer) const;
   // Removes a client that has disconnected. Neither attempt() nor expire() is called again.
   void cancel(uint64_t id);
   void poll(Instant now) override;

@@ -288,8 +288,8 @@ std::string groups_table(CommandContext& context, const json::object& status) {
     keyspaces = keyspaces_by_group(context);
   }
   std::vector<std::vector<std::string>> rows = {{"GROUP", "SLOTS", "LEADER", "TERM", "VOTERS",
-                                                 "LEARNERS", "HERE", "COMMIT", "APPLIED", "MEMORY",
-                                                 "LEADER UPTIME", "KEYSPACES"}};
+                                                 "LEARNERS", "HERE", "COMMIT", "APPLIED", "LOAD",
+                                                 "MEMORY", "LEADER UPTIME", "KEYSPACES"}};
   for (const json::object& group : get_objects(status, "groups")) {
     const bool is_meta_group = get_number(group, "id") == 0;
     rows.push_back({get_text(group, "id"),
@@ -299,6 +299,9 @@ std::string groups_table(CommandContext& context, const json::object& status) {
                     get_text(group, "leader"), get_text(group, "term"),
                     format_numbers(group, "voters"), format_numbers(group, "learners"),
                     get_text(group, "role"), get_text(group, "commit"), get_text(group, "applied"),
+                    group.contains("requests_per_second")
+                        ? get_text(group, "requests_per_second") + "/s"
+                        : "-",
                     group.contains("memory_bytes")
                         ? str_format("{} KiB", get_number(group, "memory_bytes") / 1024)
                         : "-",
@@ -522,7 +525,7 @@ ExitCode leaders(CommandContext& context) {
 // ---- the table ----------------------------------------------------------------------------------
 
 constexpr FlagSpec kStatusFlags[] = {
-    {"--groups", "", "also show each Raft group and its keyspaces"}};
+    {"--groups", "", "also show each Raft group, its load and its keyspaces"}};
 constexpr FlagSpec kEventsFlags[] = {{"--limit", "N", "show the last N events (default: 20)"}};
 constexpr FlagSpec kAddFlags[] = {
     {"--http", "HOST:PORT", "HTTP address of the new node"},

@@ -69,7 +69,9 @@ constexpr ServiceDefinition kSimulatedServices[] = {
      .register_machine = add_queues,
      .open_frontend = open_frontend<QueueAdminFrontend>},
     {.is_used =
-         [](const SimulationPlan& plan) { return plan.queue_clients + plan.waiting_clients != 0; },
+         [](const SimulationPlan& plan) {
+           return plan.queue_clients + plan.waiting_clients + plan.busy_groups != 0;
+         },
      .open_frontend = open_frontend<VerbFrontend<service::queue::State>>},
     {.is_used = [](const SimulationPlan& plan) { return plan.stream_workers != 0; },
      .register_machine = add_machine<service::stream::State>,

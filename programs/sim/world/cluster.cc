@@ -238,6 +238,7 @@ void Cluster::init_process(NodeId id, Process& process) {
     options.evict_after = plan_.replace_after;
     options.dead_after = Duration::seconds(2);
     options.balance_after = Duration::seconds(1);
+    options.balance_writes_min = plan_.balance_writes_min;
     options.destroy_after = Duration::seconds(1);
     process.placement = std::make_unique<node::PlacementDriver>(*process.node, *process.clock,
                                                                 *process.timer, options);

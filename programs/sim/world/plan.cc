@@ -68,6 +68,8 @@ std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
       {"redis_local_reads", &plan.redis_local_reads},
       {"redis_undisturbed", &plan.redis_undisturbed},
       {"waiting_clients", &plan.waiting_clients},
+      {"busy_groups", &plan.busy_groups},
+      {"balance_writes_min", &plan.balance_writes_min},
       {"lateness_max", &plan.lateness_max},
       {"tend_items", &plan.cleanup_batch_size},
       {"attempt", &plan.attempt_timeout},

@@ -40,6 +40,7 @@ struct SimulationPlan {
   uint64_t replication = 0;  // replicas per group; zero: all nodes
   uint64_t zones = 0;        // the initial nodes are split evenly among the zones; zero: none
   Duration replace_after;    // a dead node is replaced after this time
+  uint64_t balance_writes_min = 1'000;  // see node::PlacementOptions
   Duration lease = Duration::millis(150);
   Duration quiet_after;
   uint64_t snapshot_log_bytes = 256 * 1024;
@@ -78,6 +79,7 @@ struct SimulationPlan {
   uint64_t redis_local_reads = 0;
   uint64_t redis_undisturbed = 0;  // 1: connections have no small buffers and no split segments
   uint64_t waiting_clients = 0;    // needs automatic_placement
+  uint64_t busy_groups = 0;        // for SkewedWorkload; needs automatic_placement
   Duration lateness_max;           // how late the events of those clients may be
   uint64_t cleanup_batch_size = 1'000;                // keys per step that builds or drops an index
   Duration attempt_timeout = Duration::millis(1500);  // how long a client waits for a node

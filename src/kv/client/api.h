@@ -51,7 +51,8 @@ struct WriteOptions {
   // The client whose rights are checked, or null to allow everything. The rights are checked before
   // the Api function returns.
   const Caller* caller = nullptr;
-  bool is_internal = false;  // see state::Command::is_internal
+  bool is_internal = false;     // see state::Command::is_internal
+  std::string_view claim = {};  // see state::Command::claim
 };
 
 struct ReadOptions {
@@ -404,7 +405,8 @@ class Api {
                                      .timeout = options.timeout,
                                      .key = options.key,
                                      .level = std::max(command.level, proposer_.active_level()),
-                                     .is_internal = options.is_internal};
+                                     .is_internal = options.is_internal,
+                                     .claim = options.claim};
     auto on_answer = [done = std::forward<F>(done)](const Status& status, std::string_view answer,
                                                     const AnswerOrigin& origin) mutable {
       done(result_of<T>(status, answer), origin);

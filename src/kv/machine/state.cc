@@ -209,6 +209,9 @@ uint64_t State::ready_count(std::string_view subject) const {
     const auto* const saved = std::get_if<AdminResult>(&answer);
     return saved == nullptr ? 1 : saved->steps;
   }
+  if (static_cast<uint8_t>(marker) == kElementsSubjectKind) {
+    return keys_.read(keyspace, reader.rest(), sequencer_.command_time(), false).item.count;
+  }
   const KeyRecord record = keys_.read(keyspace, reader.rest(), sequencer_.command_time());
   return is_live(keyspace) && marker_of(record.item.value) == marker ? 0 : 1;
 }

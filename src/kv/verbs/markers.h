@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Markers: the values with which the cache records that a key is being loaded, or what its backing
 // store has answered. A marker is an ordinary string with a TTL, so any write to the key ends it.
-// This file also names what the cache's clients wait for (verb/waiters.h).
+// This file also names what the cache's clients wait for (verb/waiters.h), and what pops claim.
 #pragma once
 
 #include <cstdint>
@@ -57,5 +57,11 @@ inline constexpr Duration kResultMarkerTtl = Duration::seconds(1);
   return subject;
 }
 [[nodiscard]] inline uint64_t save_tag(KeyspaceId keyspace) { return keyspace.value(); }
+
+// The subject of a blocking pop, whose ready items are the elements of the key (state/claim.h).
+inline constexpr uint8_t kElementsSubjectKind = 0x80;  // no Marker has this value
+[[nodiscard]] inline std::string elements_subject(KeyspaceId keyspace, std::string_view key) {
+  return marker_subject(static_cast<Marker>(kElementsSubjectKind), keyspace, key);
+}
 
 }  // namespace quorate::kv

@@ -262,7 +262,7 @@ void Group::fail_pending_requests() {
   if (volatile_replica_ != nullptr) {
     volatile_replica_->fail_requests();
   }
-  write_path_.proposals().fail_all();
+  write_path_.fail_all();
   expiry_.refuse_heartbeats();
   for (WaitingRead& read : read_path_.take_all()) {
     read.done(Status(Code::kUnavailable, "the replica was shut down"), {}, state_.origin());
@@ -759,6 +759,17 @@ void Group::process_volatile(Instant now) {
   } else if (volatile_replica_->process_pending(now)) {
     scheduler_.note_volatile_changed(*this, volatile_replica_->take_changes());
   }
+}
+
+meta::GroupLoad Group::take_load(Duration elapsed) {
+  const auto millis = static_cast<uint64_t>(std::max<int64_t>(elapsed.millis(), 1));
+  const auto per_second = [millis](uint64_t count) {
+    return (count * 1'000 + millis / 2) / millis;
+  };
+  const uint64_t volatile_count =
+      volatile_replica_ == nullptr ? 0 : volatile_replica_->take_request_count();
+  return {.writes = per_second(write_path_.take_command_count()),
+          .reads = per_second(read_path_.take_read_count() + volatile_count)};
 }
 
 size_t Group::count_volatile_partitions() const {

@@ -24,6 +24,7 @@
 #include "base/function.h"
 #include "base/ids.h"
 #include "base/status.h"
+#include "meta/load_balancer.h"
 #include "node/replica/snapshots.h"
 #include "node/replica/turn_scheduler.h"
 #include "node/replica/volatile_replica.h"
@@ -234,6 +235,8 @@ class Group final : public Tickable,
   [[nodiscard]] bool try_defer_apply();
   // Returns what the entries have changed that were applied since the last call.
   [[nodiscard]] state::GroupChanges take_changes();
+  // Returns the rates of the requests since the last call, which was `elapsed` ago.
+  [[nodiscard]] meta::GroupLoad take_load(Duration elapsed);
   // prefetch() prefetches the memory that process_pending() and apply_committed() will use. That
   // memory is reached through chains of pointers, and a pointer must be fetched before its target
   // can be. So the function is called with the steps 0 to 6, with other work in between.

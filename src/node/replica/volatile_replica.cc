@@ -127,7 +127,7 @@ void VolatileReplica::reroute_requests() {
 
 void VolatileReplica::fail_requests() {
   gate_->close(context_.clock.now());
-  write_path_.proposals().fail_all();
+  write_path_.fail_all();
   expiry_.refuse_heartbeats();
   for (WaitingRead& read : read_path_.take_all()) {
     read.done(Status(Code::kUnavailable, "the replica was shut down"), {}, state_.origin());

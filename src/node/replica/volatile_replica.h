@@ -54,6 +54,10 @@ class VolatileReplica {
   // applied an entry.
   [[nodiscard]] bool process_pending(Instant now);
   [[nodiscard]] state::GroupChanges take_changes() { return state_.machine().take_changes(); }
+  // Returns the number of requests since the last call.
+  [[nodiscard]] uint64_t take_request_count() {
+    return write_path_.take_command_count() + read_path_.take_read_count();
+  }
   void on_read_index(const raft::ReadIndexResult& result);
   // Called when the Raft group has applied entries, which may have changed the settings.
   void on_durable_applied();

@@ -10,6 +10,7 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "node/serving/upcalls.h"
+#include "state/claim.h"
 #include "state/routing.h"
 #include "state/sessions.h"
 #include "state/slots.h"
@@ -48,6 +49,12 @@ bool is_retryable(Code code) { return code == Code::kNotLeader || code == Code::
 
 bool is_write(const ForwardedRequest& request) { return request.kind == ForwardKind::kCommand; }
 
+// True if any replica can serve the request without stale data. A retry goes to the leader.
+bool is_new_follower_read(const ForwardedRequest& request) {
+  return request.kind == ForwardKind::kQuery &&
+         request.mode.consistency == state::Consistency::kFollower && request.attempts <= 1;
+}
+
 // True if the group recognises a retry of the request by its idempotency key.
 bool is_deduplicated(const ForwardedRequest& request) {
   return request.session.none() && !request.key.none();
@@ -65,6 +72,7 @@ void mark_in_doubt(ForwardedRequest& request) {
   if (std::exchange(request.in_doubt, true)) {
     return;
   }
+  request.claim.clear();  // the command may have taken the item itself, so only the log can answer
   if (!request.key.none()) {
     request.key = state::key_for_retry(request.key, request.deadline - request.sent_at);
   }
@@ -92,7 +100,8 @@ state::Command command_of(const ForwardedRequest& request, Instant now) {
           .timeout = request.deadline - now,
           .key = request.key,
           .level = request.level,
-          .origin_node = request.origin_node};
+          .origin_node = request.origin_node,
+          .claim = request.claim};
 }
 
 std::unique_ptr<ForwardedRequest> make_forwarded(const state::Command& command, Instant deadline,
@@ -107,6 +116,7 @@ std::unique_ptr<ForwardedRequest> make_forwarded(const state::Command& command, 
   request->is_internal = command.is_internal;
   request->origin_node = command.origin_node;
   request->body = std::string(command.body);
+  request->claim = std::string(command.claim);
   request->deadline = deadline;
   request->done = std::move(done);
   return request;
@@ -129,7 +139,7 @@ std::unique_ptr<ForwardedRequest> make_forwarded(ForwardKind kind, const state::
 
 std::string encode_request(const ForwardedRequest& request, Duration remaining) {
   std::string bytes;
-  bytes.reserve(request.body.size() + 40);
+  bytes.reserve(request.body.size() + request.claim.size() + 40);
   Writer writer(bytes);
   writer.u8(kForwardVersion);
   writer.u8(static_cast<uint8_t>(request.kind));
@@ -146,6 +156,7 @@ std::string encode_request(const ForwardedRequest& request, Duration remaining) 
   writer.varint(
       static_cast<uint64_t>(std::clamp<int64_t>(remaining.micros(), 1, kWireDurationMicrosMax)));
   writer.bytes(request.body);
+  writer.raw(request.claim);
   return bytes;
 }
 
@@ -173,6 +184,7 @@ Result<ForwardedRequest> decode_request(std::string_view bytes, Instant now) {
   const uint64_t staleness_micros = reader.varint();
   const uint64_t remaining_micros = reader.varint();
   request.body = std::string(reader.bytes());
+  request.claim = std::string(reader.rest());
   const bool is_kind_known =
       (request.kind >= ForwardKind::kCommand && request.kind <= ForwardKind::kCacheFetch) ||
       request.kind == ForwardKind::kNotification;
@@ -180,7 +192,9 @@ Result<ForwardedRequest> decode_request(std::string_view bytes, Instant now) {
                         consistency <= static_cast<uint8_t>(state::Consistency::kEventual) &&
                         staleness_micros <= uint64_t{kWireDurationMicrosMax} &&
                         remaining_micros <= uint64_t{kWireDurationMicrosMax};
-  if (!reader.done() || !is_valid) {
+  const bool is_claim_valid =
+      request.claim.empty() || state::decode_claim(request.claim).has_value();
+  if (!reader.done() || !is_valid || !is_claim_valid) {
     return Status(Code::kCorrupted, "cannot decode a forwarded request");
   }
   request.key = state::IdempotencyKey::from_bytes(key);
@@ -316,7 +330,9 @@ OrderedForwarder::AttemptResult OrderedForwarder::attempt_once(
     return AttemptResult::kHandledLocally;
   }
   const Instant now = delegate_.now();
-  const NodeId target = targets_.pick_target(*request);
+  const NodeId follower =
+      is_new_follower_read(*request) ? delegate_.next_follower_of(request->group) : NodeId();
+  const NodeId target = follower.none() ? targets_.pick_target(*request) : follower;
   if (target.none() || target == self_) {
     return AttemptResult::kNoTargetNode;
   }
@@ -330,8 +346,11 @@ OrderedForwarder::AttemptResult OrderedForwarder::attempt_once(
     const bool is_leader = target == delegate_.leader_of(request->group);
     retry_queues_.at(request->group).guessed_leader = is_leader ? NodeId() : target;
   }
+  // If a follower falls silent, there must be time left to repeat the read at the leader.
+  const Duration timeout =
+      follower.none() ? remaining : std::min(remaining / 2, probe_timeout(delegate_));
   // The request moves into the callback, so that it lives exactly as long as the call.
-  delegate_.call(target, std::move(bytes), remaining,
+  delegate_.call(target, std::move(bytes), timeout,
                  lifetime_.guard([this, owned_request = std::move(request), target](
                                      const Status& outcome, std::string_view answer) mutable {
                    on_answer(std::move(owned_request), target, outcome, answer);
@@ -726,6 +745,7 @@ void SessionForwarder::abandon_attempt(uint32_t slot_index, bool is_target_lost)
   ForwardedRequest& request = *slot.request;
   targets_.clear_leader_hint(request.group);
   request.in_doubt = true;
+  request.claim.clear();  // the command may have taken the item itself, so only the log can answer
   slot.attempt_id = 0;
   if (state::is_volatile(request.group) && !MUTANT(volatile_commands_are_resent)) {
     if (MUTANT(volatile_commands_are_not_cancelled)) {

@@ -77,6 +77,7 @@ struct ForwardedRequest {
   state::ReadMode mode;
   uint32_t user = 0;  // see Query::user_hash
   std::string body;
+  std::string claim;  // see state::Command::claim
   // A message to another node carries the deadline as the remaining time, because nodes do not
   // share a monotonic clock.
   Instant deadline;
@@ -141,6 +142,9 @@ class ForwarderDelegate {
   // Returns a live node that has a replica of the group and a much shorter round trip from here
   // than the leader. Returns zero if there is no such node.
   [[nodiscard]] virtual NodeId nearer_replica_of(GroupId) { return {}; }
+  // Returns a live follower of the group that is no farther away than the leader, and a different
+  // one each time. Returns zero if there is no such node.
+  [[nodiscard]] virtual NodeId next_follower_of(GroupId) { return {}; }
   // The nodes with a replica of the group. Used when no leader is known.
   [[nodiscard]] virtual std::vector<NodeId> replicas_of(GroupId group) = 0;
   // Sends the request and calls `done` once: with the encoded response, with kUnavailable if the

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/prng.h"
+#include "state/claim.h"
 #include "state/sessions.h"
 #include "testing/seed.h"
 
@@ -50,6 +51,14 @@ TEST(forward_codec, a_command_carries_a_sequence_number_instead_of_a_user) {
   ASSERT_TRUE(back.ok());
   EXPECT_EQ(back->sequence, 11u);
   EXPECT_EQ(back->user, 0u);
+}
+
+TEST(forward_codec, a_claim_round_trips_and_must_be_whole) {
+  ForwardedRequest request = sample();
+  request.claim = state::encode_claim({"jobs", 3, "nothing"});
+  const std::string bytes = encode_request(request, {});
+  EXPECT_EQ(decode_request(bytes, Instant())->claim, request.claim);
+  EXPECT_FALSE(decode_request(bytes.substr(0, bytes.size() - 1), Instant()).ok());
 }
 
 TEST(forward_codec, a_request_of_an_unknown_kind_is_rejected) {
@@ -137,6 +146,7 @@ class ForwarderTest : public ::testing::Test, protected ForwarderDelegate {
   bool has_unresolved_proposals(GroupId) override { return in_flight && !overtaken; }
   void mark_overtaken(GroupId) override { overtaken = true; }
   NodeId leader_of(GroupId) override { return leader; }
+  NodeId next_follower_of(GroupId) override { return NodeId(3); }
   std::vector<NodeId> replicas_of(GroupId) override { return holders; }
   void call(NodeId target, std::string request, Duration,
             UniqueFunction<void(const Status&, std::string_view)> done) override {
@@ -317,6 +327,16 @@ TEST_F(ForwarderTest, a_query_is_retried_after_any_failure) {
   advance(20);
   answer(Status::success());
   EXPECT_EQ(heard, "yes ");
+}
+
+TEST_F(ForwarderTest, a_follower_read_goes_to_a_follower_and_its_retry_to_the_leader) {
+  std::unique_ptr<ForwardedRequest> request = make(ForwardKind::kQuery);
+  request->mode.consistency = state::Consistency::kFollower;
+  forwarder.start(std::move(request));
+  EXPECT_EQ(calls.at(0).target, NodeId(3));
+  fail(Code::kUnknownOutcome);
+  advance(20);
+  EXPECT_EQ(calls.at(0).target, leader);
 }
 
 TEST_F(ForwarderTest, a_heartbeat_is_retried_after_any_failure) {

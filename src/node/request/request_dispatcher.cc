@@ -12,6 +12,7 @@
 #include "node/replica/turn_scheduler.h"
 #include "node/runtime/peers.h"
 #include "raft/config_change.h"
+#include "state/claim.h"
 
 namespace quorate::node {
 
@@ -142,6 +143,9 @@ void RequestDispatcher::forward(std::unique_ptr<ForwardedRequest> command) {
   ASSERT(command->kind == ForwardKind::kCommand);
   if (command->origin_node.none()) {
     ++context_.counters.forwarded;
+  }
+  if (context_.active_level < state::kClaimLevel) {
+    command->claim.clear();
   }
   watch_for_timeout(*command);
   if (command->session == state::kOwnSession && command->origin_node.none()) {
@@ -439,6 +443,24 @@ NodeId RequestDispatcher::nearer_replica_of(GroupId id) {
     }
   }
   return nearest;
+}
+
+// The leader is left out, because it has the writes and all requests for a read index.
+NodeId RequestDispatcher::next_follower_of(GroupId id) {
+  std::vector<NodeId> followers = replicas_of(id);
+  if (followers.empty() || state::is_volatile(id) || replicas_.find(id) != nullptr) {
+    return NodeId();
+  }
+  const NodeId leader = followers.front();
+  const rpc::RoundTripTimes& times = peers_.round_trip_times();
+  std::erase_if(followers, [&](NodeId node) {
+    return node == leader || !peer_alive(node) || peers_.report_of(node).is_behind ||
+           times.effective_rtt(node) > times.effective_rtt(leader);
+  });
+  if (followers.empty()) {
+    return NodeId();
+  }
+  return followers[follower_read_counts_[id]++ % followers.size()];
 }
 
 bool RequestDispatcher::peer_alive(NodeId peer) const { return peers_.is_alive(peer); }

@@ -142,6 +142,7 @@ class RequestDispatcher final : public RequestRerouter,
   [[nodiscard]] Duration round_trip() const override;
   [[nodiscard]] std::vector<NodeId> replicas_of(GroupId id) override;
   [[nodiscard]] NodeId nearer_replica_of(GroupId id) override;
+  [[nodiscard]] NodeId next_follower_of(GroupId id) override;
   void call(NodeId target, std::string request, Duration timeout, QueryCallback done) override;
   [[nodiscard]] Instant now() const override { return context_.clock.now(); }
 
@@ -192,6 +193,7 @@ class RequestDispatcher final : public RequestRerouter,
   SessionForwarder session_forwarder_;
   LargeRequestPacer pacer_;
   GroupMonitor monitor_;
+  std::map<GroupId, uint32_t> follower_read_counts_;  // see next_follower_of()
   Instant serves_clients_until_ = Instant::never();
   UniqueFunction<std::vector<NodeId>(GroupId)> replica_lookup_;
   UniqueFunction<std::string(std::string_view)> query_handler_;

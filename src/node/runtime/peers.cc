@@ -16,6 +16,27 @@ uint32_t micros_of(Duration time) {
   return static_cast<uint32_t>(std::min<int64_t>(time.micros(), INT32_MAX));
 }
 
+std::string encode_loads(const meta::GroupLoads& loads) {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.varint(loads.size());
+  for (const auto& [group, load] : loads) {
+    writer.id(group);
+    writer.varint(load.writes);
+    writer.varint(load.reads);
+  }
+  return bytes;
+}
+
+meta::GroupLoads read_loads(Reader& reader) {
+  meta::GroupLoads loads;
+  for (uint64_t left = reader.count(3); left > 0; --left) {
+    const auto group = reader.id<GroupId>();
+    loads[group] = {reader.varint(), reader.varint()};
+  }
+  return loads;
+}
+
 }  // namespace
 
 bool Peers::add(NodeId peer) {
@@ -36,6 +57,7 @@ bool Peers::remove(NodeId peer) {
   round_trip_times_.remove_peer(peer);
   active_peers_.erase(peer);
   reports_.erase(peer);
+  loads_.erase(peer);
   incarnations_.erase(peer);
   context_.clock.remove_peer(peer);
   return true;
@@ -57,7 +79,9 @@ void Peers::send_heartbeats(std::string_view bootstrap_stage, bool has_seen_elec
   own_report_.live_peers = static_cast<uint64_t>(
       std::ranges::count_if(peers_, [this](NodeId peer) { return is_alive(peer); }));
   const bool sends_to_all = context_.now >= heartbeat_all_at_;
+  std::string loads;
   if (sends_to_all) {
+    loads = encode_loads(loads_[context_.options.id]);
     heartbeat_all_at_ = context_.now + kIdleHeartbeatInterval;
   }
   for (const NodeId peer : peers_) {
@@ -65,15 +89,16 @@ void Peers::send_heartbeats(std::string_view bootstrap_stage, bool has_seen_elec
     // expects the next one soon, so it gets one more, which announces the longer interval.
     if (sends_to_all || is_active_peer(peer, has_seen_election) || active_peers_.erase(peer) != 0) {
       rpc::Outbox& outbox = outboxes_.outbox_for_control(peer);
-      add_heartbeat(outbox, peer, has_seen_election);
+      add_heartbeat(outbox, peer, has_seen_election, loads);
       outbox.add(peer, GroupId(), rpc::ItemKind::kBootstrap,
                  [bootstrap_stage](std::string& out) { out.append(bootstrap_stage); });
     }
   }
 }
 
-void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_election) {
-  outbox.add(peer, GroupId(), rpc::ItemKind::kHeartbeat, [this](std::string& out) {
+void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_election,
+                          std::string_view loads) {
+  outbox.add(peer, GroupId(), rpc::ItemKind::kHeartbeat, [this, loads](std::string& out) {
     liveness_.write_heartbeat(out);
     context_.clock.write_reading(out);
     Writer writer(out);
@@ -88,6 +113,7 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_electi
     writer.u32(micros_of(own_report_.sync_time));
     writer.boolean(own_report_.has_location);
     writer.boolean(own_report_.memory.refuses_producers);
+    writer.raw(loads);
   });
   const bool is_frequent = is_active_peer(peer, has_seen_election);
   if (is_frequent) {
@@ -142,6 +168,31 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
     reports_[from] = report;
     incarnations_[from] = Reader(heartbeat).u64();
   }
+  if (meta::GroupLoads loads = read_loads(reader); reader.ok()) {
+    loads_[from] = std::move(loads);
+  }
+}
+
+std::optional<meta::GroupLoad> Peers::load_of(GroupId group, NodeId leader) const {
+  const auto loads = loads_.find(leader);
+  if (loads == loads_.end()) {
+    return std::nullopt;
+  }
+  const auto load = loads->second.find(group);
+  return load == loads->second.end() ? meta::GroupLoad() : load->second;
+}
+
+meta::GroupLoads Peers::all_loads() const {
+  meta::GroupLoads all;
+  for (const auto& [leader, loads] : loads_) {
+    if (!is_alive(leader)) {
+      continue;
+    }
+    for (const auto& [group, load] : loads) {
+      all[group] += load;
+    }
+  }
+  return all;
 }
 
 std::optional<uint64_t> Peers::incarnation_of(NodeId node) const {

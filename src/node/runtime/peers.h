@@ -17,6 +17,7 @@
 #include "base/ids.h"
 #include "base/limits.h"
 #include "env/net.h"
+#include "meta/load_balancer.h"
 #include "node/runtime/context.h"
 #include "raft/message.h"
 #include "raft/node.h"
@@ -169,6 +170,8 @@ class Peers {
   void send_heartbeats(std::string_view bootstrap_stage, bool has_seen_election);
   // Returns the status that this node will send in its next heartbeats, for the caller to update.
   [[nodiscard]] HeartbeatReport& own_report() { return own_report_; }
+  // Sets the loads of the groups that this node leads. One heartbeat in a second carries them.
+  void set_own_loads(meta::GroupLoads loads) { loads_[context_.options.id] = std::move(loads); }
   // Sends one heartbeat through the ordered outbox, so that it arrives before the messages that are
   // queued after it.
   void send_ordered_heartbeat(NodeId peer, bool has_seen_election) {
@@ -210,6 +213,11 @@ class Peers {
   [[nodiscard]] const rpc::RoundTripTimes& round_trip_times() const { return round_trip_times_; }
   // Returns the status from a node's last heartbeat, however old that heartbeat is.
   [[nodiscard]] HeartbeatReport report_of(NodeId node) const;
+  // Returns the load that `leader` has last reported for a group, or nothing if that node has never
+  // reported any loads.
+  [[nodiscard]] std::optional<meta::GroupLoad> load_of(GroupId group, NodeId leader) const;
+  // Returns the loads that the live nodes have last reported.
+  [[nodiscard]] meta::GroupLoads all_loads() const;
   // Returns the limit on a group's write rate in bytes per second: the lowest that any of its live
   // voters has reported. Zero means no limit.
   [[nodiscard]] uint64_t write_rate_max(const raft::Config& members) const {
@@ -235,7 +243,8 @@ class Peers {
   }
   [[nodiscard]] uint64_t lowest_write_rate(const raft::Config& members) const;
   [[nodiscard]] bool is_active_peer(NodeId peer, bool has_seen_election) const;
-  void add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_election);
+  void add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_election,
+                     std::string_view loads = {});
   void on_report(NodeId from, std::string_view heartbeat);
 
   Context& context_;
@@ -251,7 +260,8 @@ class Peers {
   HeartbeatReport own_report_ = {.flush_time = {},
                                  .timestamp_skew = HeartbeatReport::TimestampSkew::kUnknown};
   std::map<NodeId, HeartbeatReport> reports_;
-  std::map<NodeId, uint64_t> incarnations_;  // as reported over the current link
+  std::map<NodeId, meta::GroupLoads> loads_;  // by leader, including this node
+  std::map<NodeId, uint64_t> incarnations_;   // as reported over the current link
   // True if any node reported a write rate limit at the time of the last send_heartbeats().
   bool is_any_rate_limited_ = false;
   std::map<NodeId, Instant> active_peers_;  // peers that get frequent heartbeats, and until when

@@ -66,6 +66,9 @@ state::LocalReadView ReadPath::local_read_view(state::ServiceId service, state::
     return {};
   }
   ++context_.counters.reads_local;
+  if (mode.consistency == state::Consistency::kLinearizable) {
+    ++read_count_;
+  }
   // Request a new read index in the background when half of the staleness bound is used up, so that
   // a steady stream of bounded reads never has to wait for one.
   if (mode.consistency == state::Consistency::kBounded && *staleness > mode.staleness_bound / 2 &&
@@ -102,6 +105,9 @@ void ReadPath::add(WaitingRead read, state::ReadMode mode) {
     reads_.serve_later(std::move(read), state_.applied());
     scheduler_.mark_dirty();
     return;
+  }
+  if (mode.consistency == state::Consistency::kLinearizable) {
+    ++read_count_;
   }
   read.started_at = context_.clock.now();
   queue_for_read_index(std::move(read));

@@ -76,6 +76,9 @@ class ReadPath {
   // RequestRerouter::forward_read(). Their responses are marked as not cacheable.
   [[nodiscard]] std::vector<WaitingRead> take_all_to_forward();
 
+  // Returns the number of linearizable reads since the last call.
+  [[nodiscard]] uint64_t take_read_count() { return std::exchange(read_count_, 0); }
+
   [[nodiscard]] size_t pending() const { return reads_.pending(); }
   [[nodiscard]] bool has_granted() const { return reads_.has_granted(); }
   // The time that each flow has taken while there was a backlog.
@@ -102,6 +105,7 @@ class ReadPath {
   GroupLog& log_;
   const GroupState& state_;
   CacheFillGate& gate_;
+  uint64_t read_count_ = 0;
   ReadIndexQueue reads_;
   std::unique_ptr<Backlog> backlog_;
   TimePerUser backlog_times_;

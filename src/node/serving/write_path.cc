@@ -41,14 +41,43 @@ void WritePath::add(const state::Command& command, state::Done&& done, Instant d
       !status.ok()) {
     return done(report_undecodable(status), {}, state_.origin());
   }
+  if (!command.claim.empty()) {
+    // This mode is never stale either, and does not count as a further request in the group's load.
+    const state::LocalReadView view =
+        read_path_.local_read_view(command.service, {state::Consistency::kFollower, {}});
+    if (!claims_.admit(command, done, deadline, view)) {
+      return;
+    }
+  }
   std::optional<FairnessKey> sender;
   if (state_.machine().execution_mode_of(command.service, command.body) ==
       state::ExecutionMode::kSpeculative) {
     sender = context_.options.fairness_key_of({.service = command.service, .body = command.body});
   }
   proposals_.add(command, std::move(done), deadline, sender);
+  ++command_count_;
   ++context_.counters.proposals;
   scheduler_.mark_dirty();
+}
+
+void WritePath::retry_held_commands(Instant now) {
+  if (claims_.held_count() == 0) {
+    return;
+  }
+  for (ClaimArbiter::HeldCommand& held : claims_.take_held()) {
+    if (held.deadline > now) {
+      add(held.command(), std::move(held.done), held.deadline);
+    } else {
+      held.done(Status(Code::kTimeout, "timed out behind the command of another client"), {},
+                state_.origin());
+    }
+  }
+}
+
+void WritePath::stop_holding_commands() {
+  for (ClaimArbiter::HeldCommand& held : claims_.take_held()) {
+    proposals_.add(held.command(), std::move(held.done), held.deadline, std::nullopt);
+  }
 }
 
 void WritePath::heartbeat(WaitingRead heartbeat) {
@@ -273,6 +302,7 @@ void WritePath::tick(Instant now) {
   if (proposals_.pending() != 0) {
     fail_expired(now);
   }
+  retry_held_commands(now);
   if (!expiry_.heartbeats().empty() && expiry_.heartbeats().front().deadline <= now) {
     expiry_.refuse_heartbeats();
   }
@@ -326,6 +356,9 @@ void WritePath::end_entry() {
 bool WritePath::end_apply_slice(bool has_more, Instant now) {
   record_apply_slice(has_more, now);
   const bool has_reads = read_path_.serve_granted();
+  if (!has_more) {
+    retry_held_commands(now);
+  }
   // Process the waiting client heartbeats first, so that the next expiry command does not expire
   // the leases that they renew.
   if (!expiry_.heartbeats().empty() && !expiry_.must_heartbeats_wait() && raft_log_.is_leader()) {
@@ -371,9 +404,15 @@ void WritePath::abort() {
 
 void WritePath::reroute_all() {
   abort();
+  stop_holding_commands();
   proposals_.displace_all();
   reroute_displaced();
   reroute_unproposed();
+  proposals_.fail_all();
+}
+
+void WritePath::fail_all() {
+  stop_holding_commands();
   proposals_.fail_all();
 }
 

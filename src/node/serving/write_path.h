@@ -24,10 +24,12 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <variant>
 
 #include "node/runtime/write_stalls.h"
 #include "node/serving/cache_gate.h"
+#include "node/serving/claim_arbiter.h"
 #include "node/serving/entry_log.h"
 #include "node/serving/expiry.h"
 #include "node/serving/proposals.h"
@@ -100,6 +102,8 @@ class WritePath final : private state::AnswerSink {
   // Sends every command that has had no effect to the next leader, and fails the others.
   // REQUIRES: no entry will be applied any more, on any node.
   void reroute_all();
+  // Fails every command that has no result yet.
+  void fail_all();
 
   // ---- views ------------------------------------------------------------------------------------
   // False while the next index of the log is reserved for a batch with scripts.
@@ -113,7 +117,9 @@ class WritePath final : private state::AnswerSink {
   // scripts of users other than `user`, and little on the scripts of `user`.
   [[nodiscard]] bool is_saturated_by_others(uint32_t user, Instant now) const;
   [[nodiscard]] Proposals& proposals() { return proposals_; }
-  [[nodiscard]] size_t pending() const { return proposals_.pending(); }
+  [[nodiscard]] size_t pending() const { return proposals_.pending() + claims_.held_count(); }
+  // Returns the number of commands that were accepted since the last call.
+  [[nodiscard]] uint64_t take_command_count() { return std::exchange(command_count_, 0); }
   // True if this replica has lost the leadership and does not yet know whether its last proposals
   // were committed.
   [[nodiscard]] bool has_unresolved_proposals() const {
@@ -147,6 +153,9 @@ class WritePath final : private state::AnswerSink {
   [[nodiscard]] Status report_undecodable(const Status& cause);
   void propose_expiry(Instant now);
   void fail_expired(Instant now);
+  void retry_held_commands(Instant now);
+  // Moves the held commands to `proposals_`, to be failed or rerouted with the others.
+  void stop_holding_commands();
   void reroute_unproposed();
   void reroute_displaced();
   void record_stall(WriteStallReason reason, Instant now);
@@ -175,6 +184,7 @@ class WritePath final : private state::AnswerSink {
   WriteGate& gate_;
   ExpiryDriver& expiry_;
   ReadPath& read_path_;
+  uint64_t command_count_ = 0;
   Proposals proposals_;
   WriteStalls::Stopwatch stall_stopwatch_{context_.write_stalls};
   std::variant<Idle, Speculating, Speculated> phase_;
@@ -193,6 +203,7 @@ class WritePath final : private state::AnswerSink {
   Instant paused_at_ = Instant::never();
   Instant saturated_until_;  // see is_saturated_by_others()
   TimePerUser script_times_;
+  ClaimArbiter claims_;
 };
 
 }  // namespace quorate::node

@@ -6,6 +6,8 @@
 
 #include "base/assert.h"
 #include "base/mutant.h"
+#include "kv/verbs/markers.h"
+#include "state/claim.h"
 #include "state/slots.h"
 
 namespace quorate::resp {
@@ -34,6 +36,16 @@ redis::Type type_awaited_by(const redis::Command& command) {
     return redis::Type::kStream;
   }
   return redis::Type::kSortedSet;
+}
+
+// The leader checks only this key, but the command may have others. So the empty answer has no
+// revision, and BlockedPop::wait() repeats the command as a query.
+std::string claim_element(kv::KeyspaceId keyspace, std::string_view key) {
+  std::string empty_answer;
+  verb::write_answer(
+      kv::Answer(kv::RedisBatchResult{.outcome = kv::RedisBatchResult::Outcome::kBlocked}),
+      empty_answer);
+  return state::encode_claim({kv::elements_subject(keyspace, key), 1, empty_answer});
 }
 
 }  // namespace
@@ -95,7 +107,7 @@ void BlockedPop::pop_after_earlier_commands(Revision revision) {
   deps_.backend.run_after(kCatchUpTimeout, send_once);
 }
 
-void BlockedPop::retry(bool expects_element) {
+void BlockedPop::retry(std::string claim) {
   if (state_ != State::kWaiting) {
     return;
   }
@@ -109,12 +121,12 @@ void BlockedPop::retry(bool expects_element) {
     return;
   }
   state_ = State::kRetrying;
-  const AttemptKind attempt = expects_element ? AttemptKind::kWrite : AttemptKind::kQuery;
+  const AttemptKind attempt = claim.empty() ? AttemptKind::kQuery : AttemptKind::kWrite;
   if (deps_.login.caller() == nullptr) {
-    return send(attempt);
+    return send(attempt, std::move(claim));
   }
   // Check the user's rights again, because they may have been revoked during the wait.
-  deps_.login.when_rights_current([this, self = shared_from_this(), attempt] {
+  deps_.login.when_rights_current([this, self = shared_from_this(), attempt, claim] {
     Reader reader(encoded_command_);
     std::vector<std::string_view> words;
     Status status;
@@ -125,16 +137,17 @@ void BlockedPop::retry(bool expects_element) {
       status = Status(Code::kInternal, "cannot decode the blocked command");
     }
     if (status.ok()) {
-      send(attempt);
+      send(attempt, claim);
     } else {
       on_attempt_result(status, {});
     }
   });
 }
 
-void BlockedPop::send(AttemptKind attempt) {
+void BlockedPop::send(AttemptKind attempt, std::string claim) {
   ASSERT(state_ == State::kFirstAttempt || state_ == State::kRetrying);
   pop_id_ = deps_.pop_state.next_id();
+  claim_ = std::move(claim);
   deps_.pipeline.start(
       {.commands = encoded_command_,
        .slot = slot_,
@@ -143,6 +156,7 @@ void BlockedPop::send(AttemptKind attempt) {
                    const Status& status,
                    const kv::RedisBatchResult& result) { self->on_attempt_result(status, result); },
        .batch = {.kind = kv::RedisBatch::Kind::kBlocking, .pop_id = pop_id_},
+       .options = {.claim = claim_},
        .is_probe = attempt == AttemptKind::kProbe});
 }
 
@@ -205,7 +219,7 @@ void BlockedPop::wait(const kv::RedisBatchResult& result) {
   // some.
   const Revision subscribed_after = deps_.queues.subscribe_to_changes(group(), result.revision);
   if (std::max(std::exchange(last_change_revision_, {}), subscribed_after) > result.revision) {
-    retry(false);
+    retry();
   }
 }
 
@@ -238,7 +252,7 @@ void BlockedPop::set_retry_timer(uint64_t millis) {
   retry_timer_ = deps_.backend.run_after(delay, [weak = weak_from_this()] {
     if (const std::shared_ptr<BlockedPop> self = weak.lock()) {
       self->retry_timer_ = env::TimerId::kNone;
-      self->retry(false);
+      self->retry();
     }
   });
 }
@@ -284,7 +298,7 @@ void BlockedPop::end(const Status& status, std::string_view reply) {
   const WaitQueues::Pops successors = deps_.queues.leave(group(), positions_, wakes_others);
   done_(status, reply);
   for (const std::shared_ptr<BlockedPop>& successor : successors) {
-    successor->retry(false);
+    successor->retry();
   }
 }
 
@@ -382,7 +396,8 @@ void WaitQueues::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Cha
     }
   }
   for (const std::shared_ptr<BlockedPop>& pop : woken) {
-    pop->retry(pop->awaited_type() != redis::Type::kStream);
+    const bool reads_stream = pop->awaited_type() == redis::Type::kStream;
+    pop->retry(reads_stream ? std::string() : claim_element(keyspace, change.key));
   }
 }
 
@@ -399,7 +414,7 @@ void WaitQueues::on_gap(GroupId group) {
     }
   }
   for (const std::shared_ptr<BlockedPop>& pop : woken) {
-    pop->retry(false);
+    pop->retry();
   }
 }
 

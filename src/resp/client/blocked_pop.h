@@ -199,8 +199,9 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
     last_change_revision_ = std::max(last_change_revision_, revision);
   }
   // Runs the command again if the state is kWaiting. Normally a read-only query first checks for
-  // data, to avoid a useless log entry. If `expects_element` is true, that query is skipped.
-  void retry(bool expects_element);
+  // data, to avoid a useless log entry. That query is skipped if an element has arrived, for which
+  // the caller passes a claim (state/claim.h).
+  void retry(std::string claim = {});
   // Ends the command with an error if the state is kWaiting.
   void fail(const Status& error);
   [[nodiscard]] GroupId group() const { return deps_.pipeline.group(); }
@@ -218,7 +219,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   };  // for kProbe, see CommandBatch::is_probe
 
   [[nodiscard]] bool is_behind_waiting_command() const;
-  void send(AttemptKind attempt);
+  void send(AttemptKind attempt, std::string claim = {});
   void pop_after_earlier_commands(Revision revision);
   void on_attempt_result(const Status& status, const kv::RedisBatchResult& result);
   void begin_timeout(uint64_t millis);
@@ -238,6 +239,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   uint16_t slot_ = 0;
   std::string encoded_command_;  // the encoded command
   std::string pop_id_;           // the kv::RedisBatch::pop_id of the last attempt
+  std::string claim_;            // that of the last attempt
   WaitQueues::Positions positions_;
   std::string timeout_reply_;
   std::string error_reply_;  // if not empty, it is sent instead of timeout_reply_

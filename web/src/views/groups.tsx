@@ -24,6 +24,7 @@ interface Group {
   slot_end: number
   leader: number
   term: number
+  requests_per_second?: number
   voters: number[]
   learners: number[]
   pinned?: number
@@ -95,8 +96,8 @@ export default function Groups() {
   const wanted = query.get('node') ?? ''
   const now = cluster.value
   const down = Object.values(now?.nodes ?? {}).filter((node) => !node.alive).map((node) => node.id)
-  // The answer is large where there are many groups: without problems, it is asked for when something has changed.
-  const every = now?.leaderless || down.length ? 2000 : 0
+  // The answer is large where there are many groups: without problems, only the loads need a refresh.
+  const every = now?.leaderless || down.length ? 2000 : 5000
   const { data, refusal } = useFetched<{ groups: Group[] }>((signal) => ask('/cluster/status', { signal }), every, [
     every,
     now?.generation,
@@ -155,6 +156,7 @@ export default function Groups() {
               { title: 'Slots', wide: true, cell: (group) => (group.id === 0 ? 'the cluster’s own state' : `${group.slot_begin} to ${group.slot_end - 1}`) },
               { title: 'Keyspaces', cell: (group) => keyspacesOf.get(group.id)?.join(', ') ?? unknown },
               { title: 'Leader', cell: (group) => <>{group.leader ? <a href={link('nodes', String(group.leader))}>node {group.leader}</a> : <Bad>none</Bad>}{!!group.pinned && <span class="second">, pinned to {group.pinned}</span>}</> },
+              { title: 'Requests/s', number: true, cell: (group) => (group.requests_per_second === undefined ? unknown : count(group.requests_per_second)) },
               { title: 'Replicas', cell: (group) => group.voters.join(', ') || unknown },
               { title: 'Term', number: true, wide: true, cell: (group) => count(group.term) },
               { title: 'Memory', number: true, wide: true, cell: (group) => text(bytes(group.memory_bytes)) },
