@@ -42,8 +42,11 @@ TIMES_AND_IDS = [
 ]
 ESCAPE_SEQUENCE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 JOB_NOTICE = re.compile(r"(: line \d+: +\d+|\[\d+\][-+ ]) +(Killed|Terminated|Done|Exit).*")
-# A run of tests reports its progress after every 30 s, so only a slow host prints these lines.
-PROGRESS_NOTICE = re.compile(r"quorate: after .*: \d+( of \d+)? done.*")
+# Only a slow host prints these lines: the progress of a run of tests after every 30 s, and the
+# warning of a command that has been retrying for a while.
+SLOW_HOST_NOTICE = re.compile(
+    r"quorate: after .*: \d+( of \d+)? done.*|(quorate: )?waiting for up to \d.*"
+)
 
 NAMESPACES = [
     "unshare",
@@ -208,7 +211,7 @@ class Shell:
         return [
             line
             for line in lines
-            if not JOB_NOTICE.search(line) and not PROGRESS_NOTICE.fullmatch(line)
+            if not JOB_NOTICE.search(line) and not SLOW_HOST_NOTICE.fullmatch(line)
         ]
 
     def check(self, step):
