@@ -46,8 +46,9 @@ value:
   quorate audit verify data --after CHAIN
 
 The node removes the oldest files at access.audit_log_max, and records that in
-the log. Such a log needs no --after. Rejected requests have a chain of their
-own, DATA/audit_rejected*.log, which is checked too if you give one directory.
+the log. Such a log needs no --after. DATA/audit_rejected*.log and
+DATA/audit_started*.log have their own chains, which are checked too if you give
+one directory.
 
   --after CHAIN    the chain value of the line before the first one
   --contains CHAIN a chain value that the log had earlier (GET /access/audit
@@ -88,16 +89,16 @@ Status check_audit_file(const std::string& path, AuditLogVerifier& verifier) {
   return add_audit_files(files, verifier);
 }
 
-// A log may have no denials, so their chain may be empty or absent.
-Status check_audit_denials(const std::string& directory) {
+// Unlike the chain of changes, the other chains may be empty or absent.
+Status check_optional_chain(const std::string& directory, std::string_view name) {
   AuditLogVerifier verifier({});
-  RETURN_IF_ERROR(add_audit_files(audit_files(directory, kAuditDenials), verifier));
+  RETURN_IF_ERROR(add_audit_files(audit_files(directory, name), verifier));
   if (verifier.last_line_number() == 0) {
     return Status::success();
   }
   const Status status = verifier.finish();
   if (!status.ok()) {
-    return status.with_message(str_format("{}*.log: {}", kAuditDenials, status.message()));
+    return status.with_message(str_format("{}*.log: {}", name, status.message()));
   }
   return Status::success();
 }
@@ -143,8 +144,10 @@ int audit_main(const Args& args) {
     return report_failure(status);
   }
   if (arguments->words.size() == 1) {
-    if (const Status status = check_audit_denials(arguments->words.front()); !status.ok()) {
-      return report_failure(status);
+    for (const std::string_view name : {kAuditDenials, kAuditStarts}) {
+      if (const Status status = check_optional_chain(arguments->words[0], name); !status.ok()) {
+        return report_failure(status);
+      }
     }
   }
   std::cout << "whole: lines " << verifier.first_line_number() << " to "

@@ -72,15 +72,6 @@ std::string destructive_audit_action(const Request& request) {
   return action;
 }
 
-// Returns the keyspace that a destructive request names. A name in its path is that of a cache
-// region, which is a keyspace too.
-std::string keyspace_named_by(const Request& request) {
-  if (!request.path_parameters.empty()) {
-    return request.path_parameters.front().second;
-  }
-  return std::string(request.query_value("keyspace").value_or("default"));
-}
-
 // Returns the outcome for the audit log of an administrative request. Its status alone does not
 // tell whether it belongs with the changes or with the rejected requests.
 std::string outcome_of_change(const Caller* caller, int status) {
@@ -88,7 +79,7 @@ std::string outcome_of_change(const Caller* caller, int status) {
     return (grant.rights & rights::kAdmin) != 0;
   };
   const bool is_admin = caller != nullptr && std::ranges::any_of(caller->grants(), has_admin_right);
-  const bool is_server_failure = status == 429 || status >= 500;
+  const bool is_server_failure = listener::is_server_failure(status);
   if (is_server_failure && !is_admin && listener::may_have_run(status)) {
     return "refused";  // it has failed before the rights were checked
   }
@@ -329,19 +320,18 @@ void Connection::handle_without_auth(const std::shared_ptr<SocketExchange>& exch
   }
 }
 
-// A destructive request is written to the audit log before it leaves this node, because it may take
-// effect even if this node never learns the outcome. If it is already rejected, or its sender has
-// no right to destroy anything, it is logged with its response instead. So is a request for a
-// keyspace that this node does not know, which is probably about to be rejected.
+// A destructive request is also logged before it runs, because it can take effect even if this node
+// never learns the outcome.
 void Connection::run_and_audit(const std::shared_ptr<Server::SharedState>& shared,
                                const std::shared_ptr<SocketExchange>& exchange) {
   const Request& request = exchange->request();
-  const bool may_destroy = request.caller != nullptr && exchange->route()->doc.is_destructive &&
-                           request.caller->may_destroy_or_configure();
-  if (may_destroy && !shared->options.is_keyspace_known(keyspace_named_by(request))) {
-    exchange->defer_audit();
+  if (request.caller != nullptr && exchange->route()->doc.is_destructive &&
+      request.caller->may_destroy_or_configure()) {
+    exchange->set_may_destroy();
+    shared->options.authenticator->audit(request.caller->name(), request.peer,
+                                         destructive_audit_action(request), "started");
   }
-  if (exchange->is_audit_deferred() || (request.caller != nullptr && changes_cluster(*exchange))) {
+  if (exchange->may_destroy() || (request.caller != nullptr && changes_cluster(*exchange))) {
     // The client must not be able to avoid the line by closing its connection.
     exchange->on_unsent_response(
         [server = std::weak_ptr(shared)](const SocketExchange& unsent, int status) {
@@ -350,14 +340,7 @@ void Connection::run_and_audit(const std::shared_ptr<Server::SharedState>& share
           }
         });
   }
-  if (!may_destroy || exchange->is_audit_deferred()) {
-    return shared->run_handler(exchange);
-  }
-  const std::string action = destructive_audit_action(request);
   shared->run_handler(exchange);
-  if (!exchange->was_rejected()) {
-    shared->options.authenticator->audit(request.caller->name(), request.peer, action, "requested");
-  }
 }
 
 void Connection::audit_response(const Server::SharedState& shared, const SocketExchange& exchange,
@@ -377,15 +360,15 @@ void Connection::audit_response(const Server::SharedState& shared, const SocketE
   const bool is_destructive = route != nullptr && route->is_destructive;
   // Export and import use a destructive route, but need no right to its destructive commands.
   const bool is_harmless_copy = is_destructive && !caller->may_destroy_or_configure();
-  if (status == 401 || status == 403 || changes_cluster(exchange) ||
-      (is_destructive && !may_have_run)) {
+  if (exchange.may_destroy() && (may_have_run || listener::is_server_failure(status))) {
+    authenticator->audit(caller->name(), request.peer, destructive_audit_action(request),
+                         "requested");
+  } else if (status == 401 || status == 403 || changes_cluster(exchange) ||
+             (is_destructive && !may_have_run)) {
     authenticator->audit(caller == nullptr ? "" : caller->name(), request.peer,
                          audit_action(name_of(request.method), request.target),
                          changes_cluster(exchange) ? outcome_of_change(caller.get(), status)
                                                    : std::to_string(status));
-  } else if (exchange.is_audit_deferred()) {
-    authenticator->audit(caller->name(), request.peer, destructive_audit_action(request),
-                         "requested");
   } else if (status < 300 && route != nullptr && (route->serves_backup || is_harmless_copy)) {
     // Any token can copy nothing, so its lines must not multiply with its addresses.
     authenticator->audit(caller->name(), route->serves_backup ? request.peer : "",

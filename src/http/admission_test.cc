@@ -116,7 +116,7 @@ TEST_F(HttpRevocation, a_token_that_is_revoked_while_the_body_is_decompressed_is
 
 TEST_F(HttpRevocation, a_request_that_is_admitted_several_times_is_audited_once) {
   EXPECT_EQ(send_compressed(), "200");
-  EXPECT_EQ(gate_.notes, "POST /wipe requested\n");
+  EXPECT_EQ(gate_.notes, "POST /wipe started\nPOST /wipe requested\n");
 }
 
 TEST_F(HttpAdmission, an_invalid_destructive_request_is_not_audited_as_requested) {
@@ -129,22 +129,21 @@ TEST_F(HttpAdmission, an_invalid_destructive_request_is_not_audited_as_requested
   client.send("POST /wipe HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n\r\n");
   EXPECT_TRUE(client.read_until("\r\n").starts_with("HTTP/1.1 400 "));
   stop();
-  EXPECT_EQ(gate_.notes, "POST /wipe 400\n");
+  EXPECT_EQ(gate_.notes, "POST /wipe started\nPOST /wipe 400\n");
 }
 
-TEST_F(HttpAdmission, a_request_for_an_unknown_keyspace_is_audited_with_its_response) {
+TEST_F(HttpAdmission, a_destructive_request_is_audited_before_it_runs_and_with_its_response) {
   router_.add({.method = Method::kPost, .pattern = "/wipe", .is_destructive = true},
               [this](const Request&, Responder responder) {
-                EXPECT_EQ(gate_.notes, "");
+                EXPECT_EQ(gate_.notes, "POST /wipe new started\n");
                 responder.send({});
               });
   options_.authenticator = &gate_;
-  options_.is_keyspace_known = [](const std::string& name) { return name != "new"; };
   Client client(start());
   client.send("POST /wipe?keyspace=new HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n\r\n");
   EXPECT_TRUE(client.read_until("\r\n").starts_with("HTTP/1.1 200 "));
   stop();
-  EXPECT_EQ(gate_.notes, "POST /wipe new requested\n");
+  EXPECT_EQ(gate_.notes, "POST /wipe new started\nPOST /wipe new requested\n");
 }
 
 TEST_F(HttpAdmission, an_invalid_keyspace_name_does_not_inflate_the_audit_line) {
@@ -156,7 +155,7 @@ TEST_F(HttpAdmission, an_invalid_keyspace_name_does_not_inflate_the_audit_line) 
       "POST /wipe?keyspace=a%01%01%01 HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n\r\n");
   EXPECT_TRUE(client.read_until("\r\n").starts_with("HTTP/1.1 200 "));
   stop();
-  EXPECT_EQ(gate_.notes, "POST /wipe a requested\n");
+  EXPECT_EQ(gate_.notes, "POST /wipe a started\nPOST /wipe a requested\n");
 }
 
 TEST_F(HttpAdmission, a_change_that_fails_halfway_is_audited_as_requested) {

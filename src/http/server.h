@@ -72,10 +72,6 @@ struct ServerOptions {
   std::function<void(GroupId group, Instant started_at, const RouteDoc& route,
                      const Caller* caller)>
       on_timeout = {};
-  // Returns true if the node can resolve the name of a keyspace without asking another node.
-  std::function<bool(const std::string& name)> is_keyspace_known = [](const std::string&) {
-    return true;
-  };
   listener::OnDeletion on_deletion = {};  // may be empty
 };
 

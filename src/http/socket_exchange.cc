@@ -156,7 +156,6 @@ void SocketExchange::send(Response response) {
     return;
   }
   has_responded_ = true;
-  was_rejected_ = !listener::may_have_run(response.status);
   const int status = response.status;
   const std::shared_ptr<Connection> connection = connection_.lock();
   const bool is_sent =

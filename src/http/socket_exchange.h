@@ -25,9 +25,10 @@ class SocketExchange final : public Exchange, public std::enable_shared_from_thi
   // The callback gets the status of a response that cannot be sent, because the client has gone.
   using OnUnsent = UniqueFunction<void(const SocketExchange& exchange, int status)>;
   void on_unsent_response(OnUnsent callback) { on_unsent_ = std::move(callback); }
-  // Makes the audit log record this destructive request with its response, instead of before it.
-  void defer_audit() { is_audit_deferred_ = true; }
-  [[nodiscard]] bool is_audit_deferred() const { return is_audit_deferred_; }
+  // Marks a destructive request whose sender has the right to destroy data, and that is about to
+  // run.
+  void set_may_destroy() { may_destroy_ = true; }
+  [[nodiscard]] bool may_destroy() const { return may_destroy_; }
   void mark_authenticated();
   void set_match(Router::Route* route, RequestTarget target, Router::Match match);
   // REQUIRES: set_match() was called.
@@ -44,8 +45,6 @@ class SocketExchange final : public Exchange, public std::enable_shared_from_thi
   [[nodiscard]] Instant start_time() const { return started_at_; }
   // True if the request waits on purpose, for example for a lock.
   [[nodiscard]] bool is_blocking() const { return is_blocking_; }
-  // True if the response has been sent, and says that the request has not run.
-  [[nodiscard]] bool was_rejected() const { return was_rejected_; }
   [[nodiscard]] bool keep_alive() const { return message_.keep_alive(); }
   [[nodiscard]] bool is_http_1_0() const { return message_.version() < 11; }
 
@@ -61,8 +60,7 @@ class SocketExchange final : public Exchange, public std::enable_shared_from_thi
   OnUnsent on_unsent_;
   bool has_responded_ = false;
   bool is_blocking_ = false;
-  bool was_rejected_ = false;
-  bool is_audit_deferred_ = false;
+  bool may_destroy_ = false;
 };
 
 }  // namespace quorate::http

@@ -54,6 +54,12 @@ using OnDeletion =
          http_status == info_of(Code::kInternal).http_status;
 }
 
+// True if the cluster has failed, instead of rejecting the request. A change with several steps may
+// then have completed some of them.
+[[nodiscard]] inline bool is_server_failure(int http_status) {
+  return http_status == 429 || http_status >= 500;
+}
+
 class Authenticator {
  public:
   using AuthCallback = UniqueFunction<void(Result<CallerRef>)>;

@@ -14,6 +14,7 @@ import redis
 
 from access import ROOT, secured, token_of
 from cluster import BINARY, STEADY, Cluster
+from waiting import wait_until
 
 LIBRARY = (
     "#!lua name=any\n"
@@ -344,6 +345,48 @@ def test_rejected_requests_cannot_push_a_change_out_of_a_small_audit_log(tmp_pat
         rejected = node.data / "audit_rejected.log"
         rejected.write_text(rejected.read_text().replace('"node":1', '"node":2', 1))
         assert verify().returncode == 1
+
+
+def test_a_command_that_its_group_rejects_is_not_logged_as_a_change(node):
+    token = token_of(node, "misses", "--grant", "admin")
+    commands = [
+        ("QUEUE.DROP", "absent"),
+        ("CACHE.INVALIDATE", "absent", "a"),
+        ("LOCK.CALL", "any", "release", "absent", '{"name": "a"}'),
+        ("KV.CREATEINDEX", "", ""),
+        ("FLUSHALL", "SOON"),
+        ("SCRIPT", "FLUSH", "SOON"),
+        ("FUNCTION", "RESTORE", "garbage"),
+        ("CONFIG", "SET", "maxmemory-policy", "none"),
+        ("CONFIG", "SET", "maxmemory", "1"),
+        ("ACL", "SETUSER", "ada", "unknown-rule"),
+        ("CLIENT", "KILL", "127.0.0.1:1"),
+        ("CLIENT", "NO-EVICT", "perhaps"),
+    ]
+    with redis.Redis(port=node.resp, password=token, socket_timeout=60) as client:
+        for words in commands:
+            with pytest.raises(redis.ResponseError):
+                client.execute_command(*words)
+        with client.pipeline() as transaction, pytest.raises(redis.WatchError):
+            transaction.watch("watched")
+            client.set("watched", 1)
+            transaction.multi()
+            transaction.flushall().execute()
+    assert post(node, token, "/v1/kv:delete_range", {"all": True, "limit": -1}).status_code == 400
+    assert '"misses"' not in (node.data / "audit.log").read_text()
+    assert "resp queue.drop absent" in (node.data / "audit_started.log").read_text()
+
+
+def test_a_flush_is_logged_as_a_change_even_if_its_client_has_gone(node):
+    token = token_of(node, "hasty", "--grant", "writer:kv:")
+    client = connect(node, token)
+    client.set("a", 1)
+    with socket.create_connection(("127.0.0.1", node.resp), 60) as hasty:
+        hasty.sendall(f"AUTH {token}\r\n".encode())
+        assert hasty.recv(5) == b"+OK\r\n"
+        hasty.sendall(b"FLUSHALL\r\n")
+    wait_until(lambda: audited(node, "hasty") == ["resp flushall default"], 60)
+    assert not client.exists("a")
 
 
 def test_a_request_for_an_unknown_keyspace_is_not_logged_as_a_change_at_any_node(tmp_path):

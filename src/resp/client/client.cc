@@ -129,9 +129,6 @@ Session::AcceptResult Client::accept_command(Arguments arguments) {
   if (dispatch(*entry, arguments) == AcceptResult::kDeferred) {
     return AcceptResult::kDeferred;
   }
-  if (context_.authenticator != nullptr) {
-    audit_call(*entry);
-  }
   if (!context_.monitors.empty()) {
     context_.monitors.feed(*this, *entry, arguments);
   }
@@ -140,13 +137,59 @@ Session::AcceptResult Client::accept_command(Arguments arguments) {
   return AcceptResult::kAccepted;
 }
 
-// Writes destructive and administrative commands to the audit log. The line is written before the
-// command runs, with the outcome "requested", because the real outcome may never become known.
-void Client::audit_call(const CommandTable::Entry& entry) const {
+// Returns the command's action for the audit log, or an empty string if it is not logged.
+std::string Client::audit_action_of(const CommandTable::Entry& entry) const {
+  if (context_.authenticator == nullptr) {
+    return {};
+  }
   if (redis::is_destructive(entry.spec->flags) && login_.has_rights(rights::kWrite, "")) {
-    audit(entry.name + " " + login_.database_name(), "requested");
-  } else if ((entry.spec->flags & kAdmin) != 0) {
-    audit(entry.name, "requested");
+    return entry.name + " " + login_.database_name();
+  }
+  if ((entry.spec->flags & kAdmin) != 0) {
+    return entry.name;
+  }
+  return {};
+}
+
+ReplyTicket Client::begin_audited(const CommandTable::Entry& entry) {
+  const ReplyTicket ticket = begin(ConcurrencyClass::kExclusive);
+  if (std::string action = audit_action_of(entry); !action.empty()) {
+    audit_start(ticket, std::move(action));
+  }
+  return ticket;
+}
+
+void Client::audit_start(ReplyTicket ticket, std::string action) {
+  if (context_.authenticator == nullptr) {
+    return;
+  }
+  if (caller() == nullptr || caller()->may_destroy_or_configure()) {
+    audit(action, "started");
+  }
+  started_actions_.emplace(ticket, std::move(action));
+}
+
+void Client::log_outcome(ReplyTicket ticket, Code outcome) {
+  const auto [begin, end] = started_actions_.equal_range(ticket);
+  for (auto started = begin; started != end; ++started) {
+    login_.audit_outcome(started->second, outcome);
+  }
+  started_actions_.erase(begin, end);
+}
+
+Code code_of_error(std::string_view text) {
+  const std::string_view prefix = text.substr(0, text.find_first_of(" \r"));
+  const auto info = std::ranges::find(code_table(), prefix, &StatusCodeInfo::resp_prefix);
+  return info == code_table().end() ? Code::kInvalidArgument : info->code;
+}
+
+void Client::run_immediate(CommandTable::Entry& entry, Arguments arguments) {
+  const uint64_t failed_before = entry.stats.failed;
+  connection_.reply_in_order(
+      &entry.stats, [&](ReplyWriter& reply) { run_timed(*this, *entry.spec, arguments, reply); });
+  if (const std::string action = audit_action_of(entry); !action.empty()) {
+    const bool has_failed = entry.stats.failed != failed_before;
+    login_.audit_outcome(action, has_failed ? Code::kInvalidArgument : Code::kOk);
   }
 }
 
@@ -198,12 +241,8 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
       }
       [[fallthrough]];
     case ExecutionKind::kPipeline: return send(entry, arguments, route);
-    case ExecutionKind::kImmediate:
-      connection_.reply_in_order(&entry.stats, [&](ReplyWriter& reply) {
-        run_timed(*this, *entry.spec, arguments, reply);
-      });
-      break;
-    case ExecutionKind::kExclusive: action.start(*this, arguments, begin(concurrency_class)); break;
+    case ExecutionKind::kImmediate: run_immediate(entry, arguments); break;
+    case ExecutionKind::kExclusive: action.start(*this, arguments, begin_audited(entry)); break;
     case ExecutionKind::kBlocking:
       if (!context_.wait_queues.has_capacity(key_uses_.size())) {
         refuse("BUSY clients are blocked on too many keys on this node; name at most 64 keys");
@@ -215,7 +254,7 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
       break;
     case ExecutionKind::kEveryGroup:
       run_in_groups(context_.kv.groups_of(keyspace(), {}), arguments,
-                    make_reply_callback(begin(ConcurrencyClass::kExclusive)));
+                    make_reply_callback(begin_audited(entry)));
       break;
     case ExecutionKind::kStopScript: stop_scripts(begin(ConcurrencyClass::kExclusive)); break;
     case ExecutionKind::kContainer:
@@ -819,6 +858,9 @@ Client::ResponseCallback Client::make_reply_callback(ReplyTicket ticket) {
   const NoResponsePolicy policy =
       options_.needs_raft_log() ? NoResponsePolicy::kReplyWithError : NoResponsePolicy::kClose;
   return [this, ticket, policy](const Status& status, std::string_view bytes) {
+    if (status.ok() && bytes.starts_with('-')) {
+      audit_end(ticket, code_of_error(bytes.substr(1)));
+    }
     finish(ticket, status, policy,
            [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });
   };
@@ -826,6 +868,7 @@ Client::ResponseCallback Client::make_reply_callback(ReplyTicket ticket) {
 
 void Client::finish(ReplyTicket ticket, const Status& status, NoResponsePolicy policy,
                     UniqueFunction<void(ReplyWriter&)> write) {
+  audit_end(ticket, status.code());
   if (status.ok()) {
     return connection_.finish(ticket, write);
   }

@@ -9,6 +9,7 @@
 #pragma once
 
 #include <algorithm>
+#include <map>
 #include <memory>
 #include <optional>
 #include <set>
@@ -129,6 +130,15 @@ class Client final : public Session {
   void audit(std::string_view action, std::string_view outcome) const {
     login_.audit(action, outcome);
   }
+  // Logs a destructive or administrative command before it runs, because its outcome may never
+  // become known. audit_end() logs it again with that outcome, also if the connection is closed by
+  // then. ReplyTarget and finish() call it, and only the first call for a ticket counts.
+  void audit_start(ReplyTicket ticket, std::string action);
+  void audit_end(ReplyTicket ticket, Code outcome) {
+    if (!started_actions_.empty()) {
+      log_outcome(ticket, outcome);
+    }
+  }
 
   // ---- tickets for kConcurrent handlers ---------------------------------------------------------
   // Each of these reserves the slot for the command's reply (a ticket). It returns nullopt if the
@@ -207,7 +217,10 @@ class Client final : public Session {
     kExclusive,      // runs alone: no other command is in flight
   };
 
-  void audit_call(const CommandTable::Entry& entry) const;
+  void log_outcome(ReplyTicket ticket, Code outcome);
+  [[nodiscard]] std::string audit_action_of(const CommandTable::Entry& entry) const;
+  [[nodiscard]] ReplyTicket begin_audited(const CommandTable::Entry& entry);
+  void run_immediate(CommandTable::Entry& entry, Arguments arguments);
   [[nodiscard]] bool must_wait_for_rights();
   [[nodiscard]] bool must_wait_for_pause(const CommandSpec& spec);
   [[nodiscard]] bool must_wait_for_subscriptions(kv::KeyspaceId keyspace, Arguments keys);
@@ -263,6 +276,7 @@ class Client final : public Session {
   std::set<uint16_t> slots_with_remote_writes_;
   // The groups in which the current write has let the node's earlier subscriptions go first.
   std::set<GroupId> groups_behind_subscriptions_;
+  std::multimap<ReplyTicket, std::string> started_actions_;  // see audit_start()
 
   CommandTable::Entry* current_entry_ = nullptr;  // the last command; null if it was unknown
   CommandOptions options_;
@@ -275,6 +289,10 @@ class Client final : public Session {
   CommandTable::Entry* cached_entry_ = nullptr;
   std::string cached_name_;
 };
+
+// Returns the code of an error reply, given without its leading '-'. Redis's own errors, such as
+// WRONGTYPE, count as kInvalidArgument.
+[[nodiscard]] Code code_of_error(std::string_view text);
 
 [[nodiscard]] inline Client& client_of(Connection& connection) {
   return static_cast<Client&>(*connection.session());

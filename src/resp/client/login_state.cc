@@ -192,13 +192,14 @@ void LoginState::audit(std::string_view action, std::string_view outcome) const 
   }
 }
 
-bool LoginState::audit_request(std::string_view action, std::optional<Code> outcome) const {
-  const bool may_run = listener::may_have_run(info_of(outcome.value_or(Code::kOk)).http_status) &&
-                       (caller_ == nullptr || caller_->may_destroy_or_configure());
-  if (outcome != Code::kPermissionDenied) {  // a denial is logged with its error reply
-    audit(action, may_run ? "requested" : "refused");
+void LoginState::audit_outcome(std::string_view action, Code outcome) const {
+  if (outcome == Code::kPermissionDenied) {
+    return;  // a denial is logged with its error reply
   }
-  return may_run;
+  const int status = info_of(outcome).http_status;
+  const bool may_have_run = listener::may_have_run(status) || listener::is_server_failure(status);
+  const bool has_rights = caller_ == nullptr || caller_->may_destroy_or_configure();
+  audit(action, may_have_run && has_rights ? "requested" : "refused");
 }
 
 void LoginState::report_flush(std::string_view command, std::optional<redis::DbIndex> db,

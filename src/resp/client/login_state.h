@@ -71,9 +71,9 @@ class LoginState {
   [[nodiscard]] std::string stale_rights_error() const;
   // Adds a line to the audit log.
   void audit(std::string_view action, std::string_view outcome) const;
-  // Logs a destructive or administrative command that has just been started, with its `outcome` if
-  // it has one already. Returns false if the command cannot take effect, and so is no change.
-  bool audit_request(std::string_view action, std::optional<Code> outcome) const;
+  // Logs the end of a destructive or administrative command. It counts as a change, unless the
+  // outcome shows that the command was rejected.
+  void audit_outcome(std::string_view action, Code outcome) const;
   // Reports a flush or drop, for the events of the cluster.
   void report_deletion(const listener::Deletion& deletion) const;
   // Reports a destructive Redis command, such as "flushdb". `db` is the database in which it runs,

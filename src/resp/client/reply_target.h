@@ -18,14 +18,19 @@ struct ReplyTarget {
 
   template <class Write>
   void finish(Write&& write) const {
+    audit_end(Code::kOk);
     connection->finish(ticket, std::forward<Write>(write));
   }
+  // Must precede a finish() that writes an error, or the audit log takes the command for a change.
+  void audit_end(Code outcome) const { client().audit_end(ticket, outcome); }
   // Must precede finish() if the command may have changed keys, and has not reported the revisions.
   void record_write() const { client().context().tracking.record_write(connection->id()); }
   void fail(std::string_view error) const {
+    audit_end(code_of_error(error));
     finish([error](ReplyWriter& reply) { reply.error(error); });
   }
   void fail(const Status& status) const {
+    audit_end(status.code());
     finish([&status](ReplyWriter& reply) { write_redis_error(status, reply); });
   }
   // Lets a failure count for the node's readiness. Call it before finish() with the result of each

@@ -99,7 +99,9 @@ std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments argume
   if (is_slow) {
     ++queued_state.slow_command_count;
   }
-  if (!runs_in_state_machine || (entry.command->flags & kSelectsDb) != 0) {
+  // The audit log needs the outcome of a destructive command, which a shared batch does not report.
+  if (!runs_in_state_machine || (entry.command->flags & kSelectsDb) != 0 ||
+      redis::is_destructive(entry.spec->flags)) {
     queued_state.needs_own_batch = true;
   }
   queued_state.commands.push_back(
@@ -207,6 +209,7 @@ void count_calls(const PendingExec& exec) {
 void write_exec(const PendingExec& exec, const kv::RedisBatchResult& result) {
   Client& client = exec.client;
   Connection& connection = client.connection();
+  client.audit_end(exec.reply_part_tickets.front(), Code::kOk);
   client.login().select(result.db);
   count_calls(exec);
   std::string_view replies = result.replies;
@@ -261,6 +264,8 @@ void on_exec_answer(const PendingExec& exec, bool is_fenced, const Status& statu
   if (status.ok() && result.conditions_met) {
     return write_exec(exec, result);
   }
+  exec.client.audit_end(exec.reply_part_tickets.front(),
+                        status.ok() ? Code::kPreconditionFailed : status.code());
   if (!is_fenced && is_outcome_unknown(status)) {
     return connection.close();
   }
@@ -351,9 +356,8 @@ void start_exec(Client& client, Arguments arguments, ReplyTicket ticket) {
   for (const Transaction::QueuedCommand& queued : exec->contents->commands) {
     if (redis::is_destructive(queued.entry->spec->flags) ||
         (queued.entry->spec->flags & kAdmin) != 0) {
-      client.audit(
-          str_format("{} {} in a transaction", queued.entry->name, client.login().keyspace_name()),
-          "requested");
+      client.audit_start(ticket, str_format("{} {} in a transaction", queued.entry->name,
+                                            client.login().keyspace_name()));
     }
     client.context().monitors.feed(client, *queued.entry, exec->contents->arguments_of(queued));
     if (!queued.runs_in_state_machine) {

@@ -248,6 +248,8 @@ void set_settings(const ReplyTarget& target, const SettingValues& settings, size
           if (!status.ok()) {
             target.fail(status);
           } else if (bytes.starts_with('-')) {
+            // A change of the memory limit or of an earlier setting has taken effect already.
+            target.audit_end(settings.size() == 1 ? Code::kInvalidArgument : Code::kOk);
             target.finish([bytes](ReplyWriter& reply) { reply.out().append(bytes); });
           } else {
             set_settings(target, settings, at + 1);
@@ -372,7 +374,7 @@ void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
     settings.push_back({setting, setting->name, std::string(arguments[at + 1])});
   }
   for (const SettingValue& entry : settings) {
-    client.audit("config|set " + std::string(entry.name), "requested");
+    client.audit_start(ticket, "config|set " + std::string(entry.name));
   }
   set_memory_and_settings(target, settings);
 }

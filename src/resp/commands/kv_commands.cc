@@ -165,6 +165,7 @@ auto reply_callback(Client& client, ReplyTicket ticket, Write write_reply) {
   return [target = reply_target_of(client, ticket), write_reply](
              const auto& answer, const state::AnswerOrigin& origin) {
     target.report_if_timed_out(answer, origin);
+    target.audit_end(answer.ok() ? Code::kOk : answer.status().code());
     target.finish([&](ReplyWriter& reply) {
       if (!answer.ok()) {
         write_status_error(answer.status(), reply);
@@ -580,7 +581,7 @@ AcceptResult create_index(Client& client, Arguments arguments) {
     return AcceptResult::kDeferred;
   }
   if (client.login().has_rights(rights::kAdmin, "")) {
-    client.audit("kv.createindex " + std::string(arguments[1]), "requested");
+    client.audit_start(*ticket, "kv.createindex " + std::string(arguments[1]));
   }
   client.context().kv.create_index({.keyspace = client.database(),
                                     .index = arguments[1],
@@ -598,7 +599,7 @@ AcceptResult drop_index(Client& client, Arguments arguments) {
     return AcceptResult::kDeferred;
   }
   if (client.login().has_rights(rights::kAdmin, "")) {
-    client.audit("kv.dropindex " + std::string(arguments[1]), "requested");
+    client.audit_start(*ticket, "kv.dropindex " + std::string(arguments[1]));
   }
   client.context().kv.drop_index({.keyspace = client.database(), .index = arguments[1]},
                                  client.write_options(),

@@ -86,22 +86,15 @@ void write_answer(const ReplyTarget& target, const VerbInfo& verb,
   }
 }
 
-// Writes administrative and destructive commands to the audit log. The line is written before the
-// command leaves this node, because its outcome may never become known.
-void audit_verb(Client& client, const VerbCommand& command, std::string_view object,
-                std::optional<Code> outcome) {
-  if (!command.verb->is_administrative() && !command.verb->is_destructive()) {
-    return;
+// Returns the deletion to report if the command succeeds, or nullopt if it deletes no data.
+std::optional<listener::Deletion> deletion_of(Client& client, const VerbCommand& command,
+                                              std::string_view object) {
+  const std::string_view name = command.verb->verb.name;
+  if (name != "drop" && name != "purge" && name != "delete_range") {
+    return std::nullopt;
   }
-  object = object.substr(0, limits::kNameBytesMax);
-  if (!client.login().audit_request(command.name + " " + std::string(object), outcome)) {
-    return;
-  }
-  if (const std::string_view name = command.verb->verb.name;
-      name == "drop" || name == "purge" || name == "delete_range") {
-    client.login().report_deletion({.action = command.name + " " + percent_encode(object),
-                                    .started_at = client.connection().last_active_at()});
-  }
+  return listener::Deletion{.action = command.name + " " + percent_encode(object),
+                            .started_at = client.connection().last_active_at()};
 }
 
 Session::AcceptResult dispatch_verb(Client& client, Arguments arguments) {
@@ -137,38 +130,36 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
     }
   }
   const bool may_change_keys = command.service == state::ServiceId::kCache && !verb.is_query;
-  const auto outcome = std::make_shared<std::optional<Code>>();
-  // A command for a region that this node does not know is probably about to be rejected. It is
-  // logged with its outcome, so that it does not count as a change.
-  std::optional<std::string> unknown_region;
-  if (may_change_keys && verb.is_destructive() &&
-      !client.context().keyspaces.resolve_locally(std::string(arguments[1])).has_value()) {
-    unknown_region = arguments[1].substr(0, limits::kNameBytesMax);
+  std::optional<listener::Deletion> deletion;
+  if (verb.is_administrative() || verb.is_destructive()) {
+    const std::string_view object =
+        arguments.size() > 1 ? arguments[1].substr(0, limits::kNameBytesMax) : "";
+    client.audit_start(ticket, command.name + " " + std::string(object));
+    deletion = deletion_of(client, command, object);
   }
-  const uint64_t call_id =
-      api.call(verb, source, options,
-               [target, outcome, &command, &verb, unknown_region, may_change_keys,
-                blocks = options.wait_until != Instant()](
-                   const Result<verb::AnyAnswerRef>& response, const state::AnswerOrigin& origin) {
-                 *outcome = response.status().code();
-                 if (unknown_region.has_value()) {
-                   audit_verb(target.client(), command, *unknown_region, *outcome);
-                 }
-                 if (!blocks) {
-                   target.report_if_timed_out(response, origin, RequestKind::kService);
-                 }
-                 if (verb.may_wait) {
-                   target.end_wait();
-                 }
-                 if (may_change_keys) {
-                   target.record_write();
-                 }
-                 write_answer(target, verb, response);
-               });
-  if (!unknown_region.has_value()) {
-    audit_verb(client, command, arguments.size() > 1 ? arguments[1] : "", *outcome);
-  }
-  if (verb.may_wait && !outcome->has_value()) {
+  const auto is_done = std::make_shared<bool>(false);
+  const uint64_t call_id = api.call(
+      verb, source, options,
+      [target, is_done, &verb, deletion, may_change_keys, blocks = options.wait_until != Instant()](
+          const Result<verb::AnyAnswerRef>& response, const state::AnswerOrigin& origin) {
+        *is_done = true;
+        const Code outcome = response.status().code();
+        target.audit_end(outcome);
+        if (deletion.has_value() && listener::may_have_run(info_of(outcome).http_status)) {
+          target.client().login().report_deletion(*deletion);
+        }
+        if (!blocks) {
+          target.report_if_timed_out(response, origin, RequestKind::kService);
+        }
+        if (verb.may_wait) {
+          target.end_wait();
+        }
+        if (may_change_keys) {
+          target.record_write();
+        }
+        write_answer(target, verb, response);
+      });
+  if (verb.may_wait && !*is_done) {
     client.begin_wait([&api, call_id, target] {
       api.cancel(call_id);
       target.fail("CLUSTERDOWN the wait was cancelled");

@@ -33,8 +33,8 @@ constexpr size_t kLineBytesMax = 4 * 6 * kFieldBytesMax + 1024;
 // A chain has about this many files, so that the removal of one leaves most of its lines.
 constexpr uint64_t kFilesPerChain = 8;
 constexpr uint64_t kAuditFileBytesMax = 64 * 1024 * 1024;
-// Denials get 1/kDenialShareDivisor of the size limit.
-constexpr uint64_t kDenialShareDivisor = 4;
+// Denials and started requests each get this fraction of the size limit, and changes get the rest.
+constexpr uint64_t kSideShareDivisor = 8;
 constexpr std::string_view kRotatedFileSuffix = ".log";
 
 Status file_error(const std::string& path) {
@@ -177,8 +177,9 @@ AuditLog::AuditLog(const env::Clock& clock, const std::string& directory, uint32
                    uint64_t bytes_max)
     : clock_(clock),
       changes_(clock,
-               {directory, kAuditChanges, node, bytes_max - bytes_max / kDenialShareDivisor}),
-      denials_(clock, {directory, kAuditDenials, node, bytes_max / kDenialShareDivisor}) {}
+               {directory, kAuditChanges, node, bytes_max - 2 * (bytes_max / kSideShareDivisor)}),
+      denials_(clock, {directory, kAuditDenials, node, bytes_max / kSideShareDivisor}),
+      starts_(clock, {directory, kAuditStarts, node, bytes_max / kSideShareDivisor}) {}
 
 AuditLog::~AuditLog() {
   log_counts();
@@ -191,6 +192,7 @@ Result<std::unique_ptr<AuditLog>> AuditLog::open(const env::Clock& clock,
   std::unique_ptr<AuditLog> audit(new AuditLog(clock, directory, node, bytes_max));
   RETURN_IF_ERROR(audit->changes_.open());
   RETURN_IF_ERROR(audit->denials_.open());
+  RETURN_IF_ERROR(audit->starts_.open());
   return audit;
 }
 
@@ -216,8 +218,8 @@ void AuditLog::record(const AuditEvent& event) {
     return std::array{sanitize(audit_event.caller), sanitize(audit_event.peer),
                       sanitize(audit_event.action), sanitize(audit_event.outcome)};
   };
-  if (event.outcome == "requested" && !repeats_.contains(key_of(event)) &&
-      !take_request_token(event.caller, second)) {
+  const bool is_request = event.outcome == "started" || event.outcome == "requested";
+  if (is_request && !repeats_.contains(key_of(event)) && !take_request_token(event, second)) {
     // The caller has exceeded its rate limit. Log only the Redis command name or the HTTP method.
     // Further requests then look identical, so they are counted instead of getting a line each.
     constexpr std::string_view kResp = "resp ";
@@ -228,7 +230,7 @@ void AuditLog::record(const AuditEvent& event) {
   }
   const auto [repeat, is_new] = repeats_.try_emplace(key_of(logged), 0);
   if (is_new) {
-    changes_.append(logged);
+    chain_for(event.outcome).append(logged);
   } else {
     ++repeat->second;
   }
@@ -236,8 +238,8 @@ void AuditLog::record(const AuditEvent& event) {
 
 // Rate-limits logging with a token bucket per caller. Returns false if no token is left. Without
 // this limit, one user could soon replace all other lines with cheap requests.
-bool AuditLog::take_request_token(std::string_view caller, int64_t second) {
-  int64_t& full_at = bucket_full_at_[std::string(caller)];
+bool AuditLog::take_request_token(const AuditEvent& event, int64_t second) {
+  int64_t& full_at = bucket_full_at_[{std::string(event.caller), std::string(event.outcome)}];
   full_at = std::clamp(full_at, second, second + kRequestBurstMax);
   if (full_at == second + kRequestBurstMax) {
     return false;
@@ -257,17 +259,20 @@ bool AuditLog::is_first_in_minute(const AuditEvent& event, int64_t minute) {
 void AuditLog::log_counts() {
   for (const auto& [fields, count] : std::exchange(repeats_, {})) {
     if (count > 0) {
-      changes_.append(
+      chain_for(fields[3]).append(
           {fields[0], fields[1], fields[2], str_format("{}, {} more", fields[3], count)});
     }
   }
   changes_.log_dropped();
   denials_.log_dropped();
+  starts_.log_dropped();
 }
 
 AuditSyncJob AuditLog::begin_sync() {
-  return [changes = changes_.begin_sync(), denials = denials_.begin_sync()]() mutable {
+  return [changes = changes_.begin_sync(), denials = denials_.begin_sync(),
+          starts = starts_.begin_sync()]() mutable {
     (void)denials();  // a request is denied whether or not that can be logged
+    (void)starts();
     return changes();
   };
 }

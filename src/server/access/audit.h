@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // AuditLog: files that record who changed the cluster and who was denied access, as one JSON object
-// per line. Changes and denials go to separate AuditChains, each with its own share of the size
-// limit, so that a flood of denials cannot push out a change.
+// per line. Changes, denials and requests whose outcome is still open go to separate AuditChains.
+// Each has its own share of the size limit, so that no rejected request can push out a change.
 //
 // In an AuditChain, each line's "chain" is the SHA-256 of the previous chain value and the line
 // itself. So `quorate audit verify` detects a line that was changed, removed or inserted. The chain
@@ -41,9 +41,10 @@ struct AuditEvent {
   bool is_denied = false;
 };
 
-// The names of the two chains, with which the names of their files begin.
+// The names of the chains, with which the names of their files begin.
 inline constexpr std::string_view kAuditChanges = "audit";
 inline constexpr std::string_view kAuditDenials = "audit_rejected";
+inline constexpr std::string_view kAuditStarts = "audit_started";
 
 // Syncs the lines that had been written when the job was created, and then removes old files. It
 // may run on any thread.
@@ -110,8 +111,9 @@ class AuditLog {
  public:
   // The logging of denied requests is rate-limited to one per second, with this burst size.
   static constexpr int64_t kDenialBurstMax = 100;
-  // Requests are logged before they run, with the outcome "requested". These lines are rate-limited
-  // per caller, with this burst size. Requests above the limit are logged without their details.
+  // A request is logged with the outcome "started" before it runs, and with "requested" once it may
+  // have taken effect. Both kinds of lines are rate-limited per caller, with this burst size.
+  // Requests above the limit are logged without their details.
   static constexpr int64_t kRequestBurstMax = 1'000;
 
   // Opens the log in `directory` for appending. Its files take at most `bytes_max` bytes together.
@@ -137,24 +139,30 @@ class AuditLog {
   [[nodiscard]] uint64_t lines() const { return changes_.lines(); }
   [[nodiscard]] const std::string& chain_hash() const { return changes_.chain_hash(); }
   [[nodiscard]] bool failed() const { return changes_.failed(); }
-  // The size of the files of both chains.
-  [[nodiscard]] uint64_t bytes() const { return changes_.bytes() + denials_.bytes(); }
+  // The size of the files of all chains.
+  [[nodiscard]] uint64_t bytes() const {
+    return changes_.bytes() + denials_.bytes() + starts_.bytes();
+  }
 
  private:
   AuditLog(const env::Clock& clock, const std::string& directory, uint32_t node,
            uint64_t bytes_max);
 
-  [[nodiscard]] bool take_request_token(std::string_view caller, int64_t second);
+  [[nodiscard]] AuditChain& chain_for(std::string_view outcome) {
+    return outcome == "started" ? starts_ : changes_;
+  }
+  [[nodiscard]] bool take_request_token(const AuditEvent& event, int64_t second);
   [[nodiscard]] bool is_first_in_minute(const AuditEvent& event, int64_t minute);
 
   const env::Clock& clock_;
   AuditChain changes_;
   AuditChain denials_;
+  AuditChain starts_;
   int64_t current_second_ = 0;
   int64_t denial_tokens_ = kDenialBurstMax;  // denials that may be logged now (token bucket)
   // The state of the per-caller rate limit (see kRequestBurstMax): the time, in seconds, at which
-  // each caller's token bucket will be full again.
-  std::map<std::string, int64_t> bucket_full_at_;
+  // the token bucket of each caller and outcome will be full again.
+  std::map<std::array<std::string, 2>, int64_t> bucket_full_at_;
   // Counts how often each event has repeated since the last log_counts(). The key is the event's
   // caller, peer, action and outcome.
   std::map<std::array<std::string, 4>, uint64_t> repeats_;

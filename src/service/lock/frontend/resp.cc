@@ -404,10 +404,15 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
   request.query.emplace_back("domain", arguments[3]);
   request.body = arguments[4];
   http::JsonFieldSource source(request, http::JsonFieldSource::FieldLocation::kBody);
-  const auto outcome = std::make_shared<std::optional<Code>>();
-  const auto done = [target, outcome, cluster_identity = std::move(cluster_identity)](
+  if (verb->is_administrative()) {
+    client.audit_start(target.ticket, str_format("lock.{} {}", verb->verb.name,
+                                                 arguments[4].substr(0, limits::kNameBytesMax)));
+  }
+  const auto is_done = std::make_shared<bool>(false);
+  const auto done = [target, is_done, cluster_identity = std::move(cluster_identity)](
                         const Result<verb::AnyAnswerRef>& answer, const state::AnswerOrigin&) {
-    *outcome = answer.status().code();
+    *is_done = true;
+    target.audit_end(answer.status().code());
     target.end_wait();
     target.finish([&](ReplyWriter& reply) {
       if (!answer.ok()) {
@@ -419,13 +424,7 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
     });
   };
   const uint64_t wait_id = api.call(*verb, source, call_options(client), done);
-  // Audit before the command leaves this node: the outcome of the call may never be known.
-  if (verb->is_administrative()) {
-    client.login().audit_request(
-        str_format("lock.{} {}", verb->verb.name, arguments[4].substr(0, limits::kNameBytesMax)),
-        *outcome);
-  }
-  if (verb->verb.may_block && wait_id != 0 && !outcome->has_value()) {
+  if (verb->verb.may_block && wait_id != 0 && !*is_done) {
     client.begin_wait([&locks, wait_id, target] {
       locks.cancel_call(wait_id);
       target.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
