@@ -599,9 +599,6 @@ Status NodeRuntime::open_http() {
   }
   options.authenticator = authenticator_.get();
   options.on_deletion = std::bind_front(&NodeRuntime::record_deletion, this);
-  options.is_keyspace_known = [this](const std::string& name) {
-    return keyspaces_->resolve_locally(name).has_value();
-  };
   options.cluster_identity = [this] { return admin_->cluster_id(); };
   options.on_timeout = [this](GroupId group, Instant started_at, const http::RouteDoc& route,
                               const Caller* caller) {
@@ -644,8 +641,8 @@ std::string NodeRuntime::resp_address() const {
 
 void NodeRuntime::open_console() {
   console_ = std::make_unique<Console>(
-      NodeMetricsSampler::Dependencies{clock_, *disk_, *node_, admin_->lag(), *long_commands_,
-                                       metrics_, kVersion},
+      NodeMetricsSampler::Dependencies{clock_, *disk_, *net_, *node_, admin_->lag(),
+                                       *long_commands_, metrics_, kVersion},
       *loop_, *admin_, services_->apis());
   console_->set_handler(kReplyPieceRequestTag, [this](std::string_view request) {
     return large_replies_->read_chunk(request.substr(1));

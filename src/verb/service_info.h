@@ -55,7 +55,7 @@ struct IncidentTemplates {
 
 // Describes the console's charts of a single object, such as a queue or a job.
 struct ObjectCharts {
-  static constexpr size_t kLinesMax = 4;
+  static constexpr size_t kLinesMax = 6;
   struct Line {
     std::string_view name = {};
     bool is_counter = false;  // the chart shows its increase

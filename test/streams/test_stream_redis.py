@@ -199,6 +199,20 @@ def test_a_job_may_start_at_an_id_that_no_entry_had(tmp_path, cluster, client):
         assert wait_until(lambda: client.xrange("copy"))[0][1] == {"points": "2"}
 
 
+def test_a_job_does_not_fill_the_slow_log(tmp_path, cluster, client):
+    settings = client.config_get("slowlog-*")
+    client.config_set("slowlog-log-slower-than", 0, "slowlog-max-len", 10_000)
+    with Workers(cluster, tmp_path) as workers:
+        workers.start()
+        submit(cluster, tmp_path, "copy", COPY)
+        for count in range(1, 6):
+            client.xadd("scores", {"points": count})
+            wait_until(lambda count=count: client.xlen("copy") == count)
+    commands = [str(entry["command"]) for entry in client.slowlog_get(-1)]
+    client.config_set(*itertools.chain(*settings.items()))
+    assert sum("redis.call" in command for command in commands) == 1
+
+
 def test_an_unreadable_entry_is_named_by_its_id(tmp_path, cluster, client):
     ids = add(client, "a:1", [{"n": 1}, {"n": "x"}])
     script = """CREATE TABLE t (n INT)

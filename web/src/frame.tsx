@@ -27,14 +27,14 @@ interface View {
 }
 
 const service = (name: string) => cluster.value?.services[name]
-const number = (value: number | null | undefined) => (value == null ? null : <span>{short(value || !cluster.value?.leaderless ? value : null)}</span>)
+const number = (value: number | null | undefined, suffix = '') => (value == null ? null : <span>{short(value || !cluster.value?.leaderless ? value : null)}{suffix}</span>)
 const warning = (count: number, what: string, kind = 'warn') => (count ? <span class={kind}>{short(count)} {what}</span> : null)
 
 const hitRate = () => (service('cache')?.hits ? <span>{cacheHitRate.value}</span> : null)
 
 /** Shown if the server has the service. */
 const serviceViews: Record<string, View> = {
-  keys: { title: 'Keys', load: () => import('./views/keys'), note: () => number(service('keys')?.keys) },
+  keys: { title: 'Keys', load: () => import('./views/keys'), note: () => number(service('keys')?.keys, ' in all keyspaces') },
   locks: { title: 'Locks', load: () => import('./views/locks'), note: () => number(service('locks')?.held) },
   queues: {
     title: 'Queues',

@@ -14,7 +14,7 @@ export interface Service {
 /** A count is missing if the node does not respond, or runs a release that does not report it. */
 export type NodeCounts = Partial<Record<
   | 'state_bytes' | 'state_bytes_max' | 'disk_bytes' | 'disk_free_bytes' | 'disk_reserve_bytes'
-  | 'spilled_bytes' | 'spilled_bytes_max' | 'cold_reads'
+  | 'spilled_bytes' | 'spilled_bytes_max' | 'cold_reads' | 'sent_bytes_per_second' | 'received_bytes_per_second'
   | 'redis_hits' | 'redis_misses' | 'redis_clients' | 'redis_blocked' | 'redis_subscribers' | 'redis_channels', number>>
 
 export interface Node extends NodeCounts {

@@ -644,12 +644,19 @@ test('streams: a job that failed says why, and one that runs shows its bottlenec
   assert.match(await words(checkpoints.last()), /^1 .* 30\.0 ms 2\.0 KB all$/)
   const rate = page.locator('.chart strong').first()
   await eventually(async () => Number((await rate.innerText()).replaceAll(',', '')) > 0)
-  await node.ask(`${worker}/report`, { json: { job: 'clicks', token: tokens.clicks, stalled_on: 'the sink pages' } })
+  await node.ask(`${worker}/report`, { json: { job: 'clicks', token: tokens.clicks, stalled_on: 'the sink pages', latency_p50: '12ms', latency_p95: '45ms', latency_p99: '230ms' } })
   await open('/ui/streams')
   await row('clicks').getByText('stalled').waitFor()
   await row('clicks').getByRole('link').click()
   assert.notEqual(await rate.innerText(), '–', 'the list has seen the job before')
   await page.getByText('The job is stalled: it waits for the sink pages.').waitFor()
+  for (const name of ['median: 12.0 ms', 'p95: 45.0 ms', 'p99: 230 ms']) await page.getByRole('figure', { name: `Latency of a record, ${name}` }).waitFor()
+  await eventually(async () => (await node.ask('/cluster/history?service=stream&pool=default&name=clicks')).points.latency_p99_us.includes(230_000))
+  const { width, height } = page.viewportSize()
+  await page.setViewportSize({ width: 390, height })
+  const overflowing = () => page.locator('.chart .times').evaluateAll((rows) => rows.filter((row) => row.scrollWidth > row.clientWidth).length)
+  await eventually(async () => (await overflowing()) === 0)
+  await page.setViewportSize({ width, height })
   await button('Savepoint…').click()
   await button('Keep the state').click()
   await page.getByText(/^Savepoint \d+ was kept/).waitFor()
@@ -723,6 +730,18 @@ test('groups: a group shows its keyspaces with their sizes, and its pin', async 
   await open('/ui/groups')
   await page.locator('main tbody tr', { hasText: 'pinned to 1' }).getByText(/placed \(10\sB\)/).waitFor()
   cluster.shell('quorate cluster pin 2 none && quorate keyspace delete placed')
+})
+
+test('nodes: a node has the history of its CPU, memory and traffic', async () => {
+  const history = () => node.ask('/cluster/history?service=node&name=2').catch(() => ({ points: {} }))
+  await eventually(async () => {
+    const lines = Object.values((await history()).points)
+    return lines.length === 4 && lines.every((points) => points.some((value) => value != null))
+  })
+  await open('/ui/nodes/2')
+  for (const name of [/^CPU, of one core: \d+ %$/, /^Resident memory: [\d.]+ MB$/, /^Sent to other nodes per second: [\d.]+ .?B$/, /^Received from them per second: [\d.]+ .?B$/]) {
+    await page.getByRole('figure', { name }).waitFor()
+  }
 })
 
 test('nodes: a node can be added and removed, and the groups can be balanced', async () => {

@@ -123,6 +123,13 @@ SlowLog::EncodedArguments SlowLog::truncate_arguments(Arguments arguments) {
 }
 
 void SlowLog::add_truncated(Client& client, Duration duration, EncodedArguments words) {
+  // A stream job runs its scripts on large batches all the time, so they would displace all other
+  // commands. Only the latest one is kept. They begin with this comment.
+  constexpr std::string_view kStreamScriptComment = "-- quorate stream job\n";
+  if (words.contains(kStreamScriptComment)) {
+    std::erase_if(entries_,
+                  [&](const auto& entry) { return entry.words.contains(kStreamScriptComment); });
+  }
   entries_.push_front({next_id_++, client.context().clock.wall(), duration, client.keyspace(),
                        std::move(words), std::string(client.connection().peer()),
                        client.attributes.name});

@@ -302,6 +302,27 @@ TrafficPoints ClusterMetricsView::traffic() const {
   return points;
 }
 
+ObjectReport ClusterMetricsView::node_report() const {
+  ObjectReport report;
+  for (const auto& [id, node] : nodes_) {
+    const NodeSample& sample = node.sample;
+    const auto counts =
+        std::ranges::find(sample.services, ServiceId::kNode, &ServiceSample::service);
+    const auto kibibytes = [&](std::string_view name) -> std::optional<uint64_t> {
+      if (counts == sample.services.end()) {
+        return std::nullopt;
+      }
+      return count_in(*counts, name).transform([](uint64_t bytes) { return (bytes + 512) / 1024; });
+    };
+    const ObjectId object = {.service = ServiceId::kNode, .name = std::to_string(id.value())};
+    report.active.push_back({object, 1});
+    report.samples.push_back({.object = object,
+                              .values = {(sample.cpu_permille + 5) / 10, sample.memory_bytes / 1024,
+                                         kibibytes(kSentRateName), kibibytes(kReceivedRateName)}});
+  }
+  return report;
+}
+
 std::map<NodeId, Duration> ClusterMetricsView::lags() const {
   std::map<NodeId, Duration> lags;
   for (const auto& [id, node] : nodes_) {

@@ -20,6 +20,7 @@
 #include "base/time.h"
 #include "http/admin.h"
 #include "http/json.h"
+#include "server/console/object_history.h"
 #include "server/console/sample.h"
 #include "state/machine.h"
 
@@ -118,6 +119,8 @@ class ClusterMetricsView {
   [[nodiscard]] std::set<GroupId> lagging_groups(NodeId node) const;
 
   [[nodiscard]] TrafficPoints traffic() const;
+  // Returns each node's values for the lines of kNodeLines.
+  [[nodiscard]] ObjectReport node_report() const;
   // The replication lag of each node that is behind.
   [[nodiscard]] std::map<NodeId, Duration> lags() const;
   [[nodiscard]] ConsoleValues values(const http::ClusterStatus& status) const;

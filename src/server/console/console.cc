@@ -221,6 +221,7 @@ void Console::publish() {
   if (second > feed_contents_.unix_seconds) {
     feed_contents_.unix_seconds = second;
     feed_contents_.history.add(second, view_.traffic());
+    objects_.add_nodes(second, view_.node_report());
   }
   detect_events(status);
   send_changes(status);

@@ -22,6 +22,8 @@ constexpr Duration kLeaderlessGrace = Duration::seconds(2);
 // must record the event. In addition, a node records no such events for this long after its own
 // startup.
 constexpr Duration kUnrecordedEventTtl = Duration::seconds(5);
+// A node counts as down at most this long after its groups have elected other leaders.
+constexpr Duration kFailureDetectionDelay = Duration::seconds(5);
 constexpr Duration kLagThreshold = Duration::seconds(1);
 
 std::string title_of(NodeId node) { return str_format("Node {}", node); }
@@ -101,6 +103,9 @@ ClusterEvent& EventDetector::add_event(Severity severity, std::string kind, std:
 }
 
 void EventDetector::check_leaders(const StatusUpdate& update) {
+  std::erase_if(deposed_at_, [&update](const auto& change) {
+    return update.now - change.second > kFailureDetectionDelay + kUnrecordedEventTtl;
+  });
   std::vector<GroupId> won_groups;
   std::vector<NodeId> previous_leaders;
   for (const http::GroupStatus& group : update.status.groups) {
@@ -108,6 +113,9 @@ void EventDetector::check_leaders(const StatusUpdate& update) {
       continue;
     }
     NodeId& leader = leaders_[group.id];
+    if (!leader.none() && leader != group.leader) {
+      deposed_at_[{leader, group.id}] = update.now;
+    }
     if (group.leader == update.status.node && leader != group.leader) {
       won_groups.push_back(group.id);
       if (!leader.none() && !std::ranges::contains(previous_leaders, leader)) {
@@ -230,8 +238,7 @@ void EventDetector::check_liveness(const http::NodeStatus& node_status, Observed
     if (node_status.alive) {
       add_event(Severity::kNote, "up", name + " responds again");
     } else {
-      const auto led_count = static_cast<uint64_t>(std::ranges::count_if(
-          leaders_, [&node_status](const auto& group) { return group.second == node_status.id; }));
+      const uint64_t led_count = count_led_groups(node_status.id, node.changed_at);
       add_event(Severity::kWarning, "down", name + " does not respond",
                 led_count == 0 ? "" : "It led " + pluralize(led_count, "group", "groups"));
     }
@@ -241,6 +248,16 @@ void EventDetector::check_liveness(const http::NodeStatus& node_status, Observed
   }
   node.alive = node_status.alive;
   node.changed_at = Instant::never();
+}
+
+// The groups of a silent node may have elected new leaders before the node counts as down.
+uint64_t EventDetector::count_led_groups(NodeId node, Instant silent_since) const {
+  return static_cast<uint64_t>(std::ranges::count_if(leaders_, [&](const auto& entry) {
+    const auto& [group, leader] = entry;
+    const auto deposed = deposed_at_.find({node, group});
+    return leader == node || (deposed != deposed_at_.end() &&
+                              silent_since - deposed->second <= kFailureDetectionDelay);
+  }));
 }
 
 void EventDetector::check_lag(const http::NodeStatus& node_status, ObservedNode& node,

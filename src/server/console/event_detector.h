@@ -64,6 +64,7 @@ class EventDetector {
   void check_nodes(const StatusUpdate& update);
   void check_liveness(const http::NodeStatus& node_status, ObservedNode& node,
                       const StatusUpdate& update);
+  [[nodiscard]] uint64_t count_led_groups(NodeId node, Instant silent_since) const;
   void check_lag(const http::NodeStatus& node_status, ObservedNode& node,
                  const StatusUpdate& update);
   void check_incidents(StatusUpdate& update);
@@ -74,6 +75,7 @@ class EventDetector {
 
   Instant started_at_ = Instant::never();
   std::map<GroupId, NodeId> leaders_;
+  std::map<std::pair<NodeId, GroupId>, Instant> deposed_at_;  // only the recent changes of leaders
   // The time at which each leaderless group lost its leader. After kLeaderlessGrace, the time is
   // set to never(), so that the outage is reported only once.
   std::map<GroupId, Instant> leaderless_since_;

@@ -92,6 +92,14 @@ TEST_F(EventDetectorTest, the_death_of_a_node_and_the_new_leader_of_its_group_ar
   EXPECT_EQ(update(), Lines{"Node 2 responds again"});
 }
 
+TEST_F(EventDetectorTest, a_silent_node_is_credited_with_the_groups_that_it_has_just_lost) {
+  warm_up();
+  status_.groups[1].leader = NodeId(3);
+  EXPECT_EQ(update(), Lines());
+  status_.nodes[1].alive = false;
+  EXPECT_EQ(update(), Lines{"Node 2 does not respond: It led 1 group"});
+}
+
 TEST_F(EventDetectorTest, the_death_of_the_meta_leader_is_recorded_by_its_successor) {
   status_.meta_leader = NodeId(3);
   warm_up();

@@ -24,6 +24,9 @@ using LineSpecs = std::span<const verb::ObjectCharts::Line>;
 
 // `service` may come from another node, so it may be unknown.
 LineSpecs line_specs_of(state::ServiceId service) {
+  if (service == state::ServiceId::kNode) {
+    return kNodeLines;
+  }
   const auto info = std::ranges::find(all_services(), service, &verb::ServiceInfo::id);
   return info == all_services().end() ? LineSpecs() : info->object_charts.lines;
 }

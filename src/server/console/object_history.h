@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // ObjectHistory: the last hour of the most active queues and stream jobs, for the console's charts.
+// A second instance has the last hour of the nodes.
 //
 // Every object that is reported as active gets a score, which decays. The objects with the highest
 // scores are tracked: the node asks for their values, and stores them. An idle object stays tracked
@@ -32,6 +33,10 @@ struct ObjectId {
   }
   auto operator<=>(const ObjectId&) const = default;
 };
+
+// A node is an object of ServiceId::kNode, whose name is its id. It has these lines.
+inline constexpr verb::ObjectCharts::Line kNodeLines[] = {
+    {"cpu_percent"}, {"memory_kib"}, {"sent_kib_per_second"}, {"received_kib_per_second"}};
 
 struct ObjectActivity {
   ObjectId object = {};
@@ -68,7 +73,7 @@ struct ObjectReport {
 
 class ObjectHistory {
  public:
-  // Together, these limit the history to 3 MB.
+  // Together, these limit the history to 5 MB.
   static constexpr size_t kTrackedMax = 100;
   static constexpr size_t kPointsMax = 1'800;
   static constexpr int64_t kStepSeconds = 2;

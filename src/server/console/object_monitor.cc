@@ -17,15 +17,17 @@ namespace {
 constexpr Duration kObjectReportTimeout = Duration::seconds(1);
 
 constexpr http::ParameterDoc kHistoryParameters[] = {
-    {"service", http::ParameterLocation::kQuery, "string", "queue or stream."},
-    {"name", http::ParameterLocation::kQuery, "string", "Name of the queue or job."},
+    {"service", http::ParameterLocation::kQuery, "string", "queue, stream or node."},
+    {"name", http::ParameterLocation::kQuery, "string",
+     "Name of the queue or job, or id of the node."},
     {"pool", http::ParameterLocation::kQuery, "string", "The pool of the job."}};
 constexpr http::RouteDoc kHistoryRoute = {
     .method = http::Method::kGet,
     .pattern = "/cluster/history",
     .group = "Cluster",
     .summary =
-        "Show the last hour of a queue or a stream job, if it is among the 100 most active ones. "
+        "Show the last hour of a node, or of a queue or stream job that is among the 100 most "
+        "active ones. "
         "`end` is the Unix time of the last point, and `step` the seconds between two points.",
     .parameters = kHistoryParameters,
     .response_example = R"({"step":2,"end":1700000000,"points":{"ready":[3,5],"in_flight":[1,1],)"
@@ -61,6 +63,20 @@ void merge_report(ObjectReport& total, const Status& status, std::string_view by
     total.active.append_range(report.active);
     total.samples.append_range(report.samples);
   }
+}
+
+Status send_lines(const ObjectHistory& history, const ObjectId& object,
+                  const http::Responder& responder) {
+  if (!history.is_tracked(object)) {
+    return Status(Code::kNotFound,
+                  "the node keeps the history of only the nodes that it has heard from, and of the "
+                  "most active queues and jobs");
+  }
+  std::string body;
+  http::JsonWriter json(body);
+  history.write(object, json);
+  responder.send({.body = body + "\n"});
+  return Status::success();
 }
 
 }  // namespace
@@ -141,6 +157,10 @@ Status ObjectMonitor::send_history(const http::Request& request,
   const auto parameter = [&request](std::string_view name) {
     return std::string(request.query_value(name).value_or(""));
   };
+  if (parameter("service") == "node") {
+    return send_lines(node_history_,
+                      {state::ServiceId::kNode, parameter("pool"), parameter("name")}, responder);
+  }
   const auto service = std::ranges::find(all_services(), parameter("service"),
                                          [](const auto& each) { return each.name.singular; });
   if (service == all_services().end()) {
@@ -152,15 +172,7 @@ Status ObjectMonitor::send_history(const http::Request& request,
       !caller->is_allowed(rights::kRead, {static_cast<uint8_t>(object.service)}, object.name)) {
     return verb::permission_error(*caller, "history", object.name);
   }
-  if (!history_.is_tracked(object)) {
-    return Status(Code::kNotFound,
-                  "the node keeps the history of only the most active queues and jobs");
-  }
-  std::string body;
-  http::JsonWriter json(body);
-  history_.write(object, json);
-  responder.send({.body = body + "\n"});
-  return Status::success();
+  return send_lines(history_, object, responder);
 }
 
 }  // namespace quorate::server

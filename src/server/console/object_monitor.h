@@ -27,6 +27,7 @@ class ObjectMonitor {
   // objects before the first one polls them.
   void find_active_objects(int64_t second);
   void poll(int64_t second, const std::vector<NodeId>& peers);
+  void add_nodes(int64_t second, const ObjectReport& nodes) { node_history_.add(second, nodes); }
 
   [[nodiscard]] std::string handle_peer_request(std::string_view request) const;
 
@@ -40,6 +41,7 @@ class ObjectMonitor {
   bool is_poll_due_ = false;
   std::vector<ObjectActivity> active_;
   ObjectHistory history_;
+  ObjectHistory node_history_;  // separate, so that no busy queue displaces a node
 };
 
 }  // namespace quorate::server

@@ -32,6 +32,10 @@ struct ServiceSample {
   std::vector<std::pair<std::string, uint64_t>> counts;
 };
 
+// The counts of ServiceId::kNode that have the traffic to and from other nodes.
+inline constexpr std::string_view kSentRateName = "sent_bytes_per_second";
+inline constexpr std::string_view kReceivedRateName = "received_bytes_per_second";
+
 // LagSample says how far one follower lags in the groups that the reporting node leads.
 struct LagSample {
   NodeId follower;

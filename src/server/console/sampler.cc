@@ -209,11 +209,20 @@ void NodeMetricsSampler::sample_process() {
   const os::ProcessUsage usage = os::process_usage();
   const Duration cpu = usage.user_time + usage.system_time;
   const Instant now = deps_.clock.now();
-  if (sampled_at_ != Instant() && now > sampled_at_) {
+  const os::Net::Counters net = deps_.net.counters();
+  if (sampled_at_ != Instant() && now - sampled_at_ >= Duration::millis(1)) {
     const int64_t permille = (cpu - cpu_time_).micros() * 1'000 / (now - sampled_at_).micros();
     sample_.cpu_permille = static_cast<uint32_t>(std::clamp<int64_t>(permille, 0, INT32_MAX));
+    const auto millis = static_cast<uint64_t>((now - sampled_at_).millis());
+    auto& counts =
+        find_or_add_row(sample_.services, &ServiceSample::service, ServiceId::kNode).counts;
+    counts.emplace_back(kSentRateName,
+                        (net.bytes_sent - net_counters_.bytes_sent) * 1'000 / millis);
+    counts.emplace_back(kReceivedRateName,
+                        (net.bytes_received - net_counters_.bytes_received) * 1'000 / millis);
   }
   cpu_time_ = cpu;
+  net_counters_ = net;
   sampled_at_ = now;
   sample_.memory_bytes = usage.resident_bytes;
   sync_latency_.add_sample(deps_.disk.counters().sync_latency);

@@ -20,6 +20,7 @@
 #include "env/clock.h"
 #include "node/node.h"
 #include "os/disk.h"
+#include "os/net.h"
 #include "server/console/event_detector.h"
 #include "server/console/sample.h"
 #include "server/monitors/long_command_monitor.h"
@@ -129,6 +130,7 @@ class NodeMetricsSampler {
   struct Dependencies {
     const env::Clock& clock;
     const os::Disk& disk;
+    const os::Net& net;
     node::Node& node;
     const LagMonitor& lag;
     const LongCommandMonitor& long_commands;
@@ -155,7 +157,8 @@ class NodeMetricsSampler {
   const Stamp started_at_;
   TrafficMeter meter_;
   RecentHistogram sync_latency_;
-  Duration cpu_time_;  // CPU time used at the last sample
+  Duration cpu_time_;               // CPU time used at the last sample
+  os::Net::Counters net_counters_;  // at the last sample
   Instant sampled_at_;
   NodeSample sample_;
   EventDetector::IncidentTotals incidents_;  // only for groups that this node leads

@@ -47,6 +47,10 @@ export interface Job {
   checkpoint_time_ms?: number
   /** The step that a running job waits for, if it makes no progress. */
   stalled_on?: string
+  /** From when a record was sent until its rows were written. Missing until the job has processed one. */
+  latency_p50_ms?: number
+  latency_p95_ms?: number
+  latency_p99_ms?: number
 }
 
 interface Partition {
@@ -85,14 +89,22 @@ export const usualPool = 'default'
 export const idOf = (job: { name: string; pool: string }) => `${job.pool}\n${job.name}`
 const isActive = (job: Job) => job.state === 'running' || job.state === 'waiting'
 
-type Seen = Series<'rows_per_second' | 'delay_ms' | 'checkpoint_ms'>
+type Seen = Series<'rows_per_second' | 'delay_ms' | 'checkpoint_ms' | 'latency_p50_us' | 'latency_p95_us' | 'latency_p99_us'>
 
 /** What any view has shown of the running jobs since the page was loaded. */
 const allSeen = new Map<string, Seen>()
 
 export function remember(jobs: Job[]) {
   for (const job of jobs.filter(({ state }) => state === 'running')) {
-    const values = { rows_per_second: job.checkpoint ? job.rows_per_second : null, delay_ms: job.event_time_lag_ms, checkpoint_ms: job.checkpoint_time_ms }
+    const micros = (millis?: number) => (millis ? 1000 * millis : null)
+    const values = {
+      rows_per_second: job.checkpoint ? job.rows_per_second : null,
+      delay_ms: job.event_time_lag_ms,
+      checkpoint_ms: job.checkpoint_time_ms,
+      latency_p50_us: micros(job.latency_p50_ms),
+      latency_p95_us: micros(job.latency_p95_ms),
+      latency_p99_us: micros(job.latency_p99_ms),
+    }
     allSeen.set(idOf(job), extended(allSeen.get(idOf(job)), every, values))
   }
 }
@@ -101,8 +113,21 @@ function Charts({ job }: { job: Job }) {
   const delay = job.event_time_lag_ms
   const time = (millis: number | null): Quantity => ((millis ?? 0) < 60_000 ? latency(millis && 1000 * millis) : [duration(millis), ''])
   const times = { format: time, label: (millis: number) => text(time(millis)) }
+  const latencies = { format: (micros: number | null) => time(micros && micros / 1000), label: (micros: number) => times.label(micros / 1000) }
   return (
-    <History object={{ service: 'stream', name: job.name, pool: job.pool }} seen={allSeen.get(idOf(job))!}>
+    <History
+      object={{ service: 'stream', name: job.name, pool: job.pool }}
+      seen={allSeen.get(idOf(job))!}
+      below={(line) =>
+        job.latency_p99_ms != null && (
+          <>
+            <Chart {...line('latency_p50_us')} {...latencies} title="Latency of a record, median" brief="Median latency" />
+            <Chart {...line('latency_p95_us')} {...latencies} title="Latency of a record, p95" brief="Latency, p95" />
+            <Chart {...line('latency_p99_us')} {...latencies} title="Latency of a record, p99" brief="Latency, p99" />
+          </>
+        )
+      }
+    >
       {(line) => (
         <>
           <Chart {...line('rows_per_second')} title="Rows read per second" brief="Rows/s" format={(value) => [count(value), '']} label={short} />

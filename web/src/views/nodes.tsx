@@ -1,14 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 import { useSignal } from '@preact/signals'
+import { useRef } from 'preact/hooks'
 import { ask, notAllowed } from '../api'
-import { bytes, count, duration, latency, plural, text, unknown } from '../format'
+import { bytes, count, duration, latency, plural, text, unknown, type Maybe, type Quantity } from '../format'
 import { diskOf, isBehind, memoryOf, nodesOf, problemOf, sentence, spillOf } from '../health'
 import { cluster, type Node } from '../live'
 import { Act, type Action } from '../parts/action'
 import { capacityText, Disk, Memory } from '../parts/capacity'
 import { Cells, groupColours } from '../parts/cells'
+import { Chart } from '../parts/chart'
 import { Fact } from '../parts/fact'
+import { History } from '../parts/history'
 import { Amount, Bad, Legend, Page, Section, Warn } from '../parts/page'
+import { extended, type Series } from '../parts/series'
 import { Table } from '../parts/table'
 import { link, route } from '../router'
 
@@ -54,7 +58,7 @@ export default function Nodes() {
   const nodes = nodesOf(now)
   if (id) {
     const node = nodes.find((row) => String(row.id) === id)
-    return node ? <OneNode node={node} /> : <Page title="Nodes" command="quorate cluster status" sentence={`There is no node ${id}.`}><a href={link('nodes')}>All nodes</a></Page>
+    return node ? <OneNode key={node.id} node={node} /> : <Page title="Nodes" command="quorate cluster status" sentence={`There is no node ${id}.`}><a href={link('nodes')}>All nodes</a></Page>
   }
   return (
     <Page title="Nodes" command="quorate cluster status" sentence={sentence(now)} aside={<><AddNode /><Act of={rebalance} disabled={notAllowed()} /></>}>
@@ -110,6 +114,33 @@ function RoundTrips({ rows, columns }: { rows: Node[]; columns: Node[] }) {
   )
 }
 
+const every = 2000
+const kib = (value: Maybe) => value && value / 1024
+const ofKib = (value: number | null): Quantity => bytes(value && value * 1024)
+const scale = (format: (value: number | null) => Quantity) => ({ format, label: (value: number) => text(format(value)) })
+
+function Charts({ node }: { node: Node }) {
+  const seen = useRef<Series<'cpu_percent' | 'memory_kib' | 'sent_kib_per_second' | 'received_kib_per_second'>>(undefined)
+  seen.current = extended(seen.current, every, {
+    cpu_percent: node.cpu,
+    memory_kib: kib(node.memory),
+    sent_kib_per_second: kib(node.sent_bytes_per_second),
+    received_kib_per_second: kib(node.received_bytes_per_second),
+  })
+  return (
+    <History object={{ service: 'node', name: String(node.id) }} seen={seen.current} class="four">
+      {(line) => (
+        <>
+          <Chart {...line('cpu_percent')} {...scale((value) => [count(value), value == null ? '' : '%'])} title="CPU, of one core" brief="CPU" />
+          <Chart {...line('memory_kib')} {...scale(ofKib)} title="Resident memory" brief="Memory" />
+          <Chart {...line('sent_kib_per_second')} {...scale(ofKib)} title="Sent to other nodes per second" brief="Sent/s" />
+          <Chart {...line('received_kib_per_second')} {...scale(ofKib)} title="Received from them per second" brief="Received/s" />
+        </>
+      )}
+    </History>
+  )
+}
+
 function OneNode({ node }: { node: Node }) {
   const lost = cluster.value?.leaderless
   const others = nodesOf(cluster.value!).filter((other) => other.id !== node.id)
@@ -124,16 +155,15 @@ function OneNode({ node }: { node: Node }) {
         !node.alive ? <><Warn>Node {node.id} does not respond.</Warn> {lost ? <Bad>{plural(lost, 'group')} {lost === 1 ? 'has' : 'have'} no leader.</Bad> : 'The other nodes go on without it.'}</>
         : node.unready ? <Warn>Node {node.id} is not ready: {node.unready}.</Warn>
         : isBehind(node) ? <>Node {node.id} is <Warn>{duration(node.lag)} behind</Warn>. Its disk needs {text(latency(node.sync))} for a sync.</>
-        : `Node ${node.id} has everything that its leaders have.`
+        : `Node ${node.id} is healthy, and its replicas are up to date.`
       }
     >
+      <Charts node={node} />
       <dl class="card facts">
         <Fact title="State" value={node.alive ? node.state : 'does not respond'} warn={!node.alive} />
         <Fact title="Up" value={up || unknown} />
         <Fact title="Leads" value={plural(node.leads, 'group')} />
         <Fact title="Replicas" value={count(node.replicas)} />
-        <Fact title="CPU" value={node.cpu == null ? unknown : `${node.cpu} %`} />
-        <Fact title="Resident memory" value={text(bytes(node.memory))} />
         <Fact title="Memory for data" value={capacityText(memoryOf(node))} />
         <Fact title="Spilled to disk" value={capacityText(spillOf(node))} />
         <Fact title="Cold reads" value={node.cold_reads == null ? unknown : count(node.cold_reads)} />

@@ -518,7 +518,7 @@ Result<std::unique_ptr<Sink>> open_queue_sink(Client& client, kernel::Engine& en
 //
 // This script creates the counter ARGV[1] with the initial value ARGV[2], unless it exists. Every
 // restart of a job adds a counter, so the oldest is deleted once the hash has 1,000 of them.
-constexpr const char* kCreateCounterScript = R"lua(
+constexpr const char* kCreateCounterScript = R"lua(-- quorate stream job
 if redis.call('HEXISTS', KEYS[2], ARGV[1]) == 1 then return 0 end
 if redis.call('HLEN', KEYS[2]) >= 1000 then
   local all, oldest, since = redis.call('HGETALL', KEYS[2]), nil, math.huge
@@ -539,7 +539,7 @@ return redis.call('HSET', KEYS[2], ARGV[1], ARGV[2] .. ' ' .. redis.call('TIME')
 // A failing script is not rolled back, so the counter is updated on errors too. It is also written
 // before the first XADD, so that a worker without permission to write it fails before appending
 // anything.
-constexpr const char* kAppendScript = R"lua(
+constexpr const char* kAppendScript = R"lua(-- quorate stream job
 local counted, created = string.match(redis.call('HGET', KEYS[2], ARGV[1]) or '', '^(%d+)(.*)$')
 local place, done = tonumber(ARGV[2]), tonumber(counted)
 if not done or done < place then return redis.error_reply('ERR the counter is lost') end

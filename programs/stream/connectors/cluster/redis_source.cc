@@ -24,7 +24,7 @@ constexpr auto kStreamPollInterval = std::chrono::milliseconds(20);
 
 // This script returns the stream's counters and the entries in a range of IDs. It reads both
 // atomically; otherwise an XTRIM between the two reads could be mistaken for lost entries.
-constexpr const char* kReadScript = R"lua(
+constexpr const char* kReadScript = R"lua(-- quorate stream job
 if redis.call('EXISTS', KEYS[1]) == 0 then return {0, 0, '0-0', {}, 0} end
 local info = {}
 for _, reply in ipairs({redis.call('XINFO', 'STREAM', KEYS[1]),

@@ -29,7 +29,7 @@ constexpr int kClaimRoundsMax = 8;
 // An atomic compare-and-set on several hash fields. ARGV has triples of field, expected value and
 // new value. If any field has an unexpected value, the script changes nothing and returns 0. It
 // also accepts fields that already have their new value, so it is safe to retry.
-constexpr const char* kCompareAndSetScript = R"lua(
+constexpr const char* kCompareAndSetScript = R"lua(-- quorate stream job
 for i = 1, #ARGV, 3 do
   local value = redis.call('HGET', KEYS[1], ARGV[i]) or ''
   if value ~= ARGV[i + 1] and value ~= ARGV[i + 2] then return 0 end

@@ -107,11 +107,18 @@ void report_jobs(const LeaderMachines& leader_machines, Metrics& metrics) {
 
 using verb::ObjectCharts;
 
-constexpr ObjectCharts::Line kJobLines[] = {{"rows_per_second"}, {"delay_ms"}, {"checkpoint_ms"}};
+constexpr ObjectCharts::Line kJobLines[] = {{"rows_per_second"}, {"delay_ms"},
+                                            {"checkpoint_ms"},   {"latency_p50_us"},
+                                            {"latency_p95_us"},  {"latency_p99_us"}};
+
+struct RunningJob {
+  stream::Progress progress;
+  stream::JobHealth health;
+};
 
 // Returns nothing unless the job is running and has a checkpoint.
-std::optional<stream::Progress> checkpointed_progress(const AnyMachine& machine,
-                                                      ObjectCharts::Name object, Stamp now) {
+std::optional<RunningJob> checkpointed_job(const AnyMachine& machine, ObjectCharts::Name object,
+                                           Stamp now) {
   const stream::Answer answer = machine_cast<stream::State>(&machine)->query(
       stream::Info{.job = object.name, .pool = object.pool}, now);
   const auto* const job = std::get_if<stream::JobDetails>(&answer);
@@ -119,16 +126,16 @@ std::optional<stream::Progress> checkpointed_progress(const AnyMachine& machine,
       job->progress.checkpoint == 0) {
     return std::nullopt;
   }
-  return job->progress;
+  return RunningJob{job->progress, job->health};
 }
 
 std::vector<ObjectCharts::Activity> find_active_jobs(const AnyMachine& machine, Stamp now,
                                                      Duration interval) {
   std::vector<ObjectCharts::Activity> active;
   for (const auto& [pool, name] : machine_cast<stream::State>(&machine)->running_jobs()) {
-    if (const auto progress = checkpointed_progress(machine, {pool, name}, now)) {
+    if (const auto job = checkpointed_job(machine, {pool, name}, now)) {
       const uint64_t rows =
-          progress->rows_per_second * static_cast<uint64_t>(interval.millis()) / 1'000;
+          job->progress.rows_per_second * static_cast<uint64_t>(interval.millis()) / 1'000;
       // A job without rows counts as active too, because it may be stuck.
       active.push_back({{pool, name}, rows + 1});
     }
@@ -138,17 +145,24 @@ std::vector<ObjectCharts::Activity> find_active_jobs(const AnyMachine& machine, 
 
 std::optional<ObjectCharts::Values> sample_job(const AnyMachine& machine, ObjectCharts::Name object,
                                                Stamp now) {
-  const std::optional<stream::Progress> progress = checkpointed_progress(machine, object, now);
-  if (!progress.has_value()) {
+  const std::optional<RunningJob> job = checkpointed_job(machine, object, now);
+  if (!job.has_value()) {
     return std::nullopt;
   }
+  const auto& [progress, health] = *job;
   std::optional<uint64_t> delay_millis;
-  if (progress->event_time != Stamp()) {
-    delay_millis = (now - std::min(now, progress->event_time)).millis();
+  if (progress.event_time != Stamp()) {
+    delay_millis = (now - std::min(now, progress.event_time)).millis();
   }
-  const auto checkpoint_millis = static_cast<uint64_t>(progress->load.checkpoint_time.millis());
-  return ObjectCharts::Values{
-      .by_line = {progress->rows_per_second, delay_millis, checkpoint_millis}};
+  const auto checkpoint_millis = static_cast<uint64_t>(progress.load.checkpoint_time.millis());
+  ObjectCharts::Values values = {
+      .by_line = {progress.rows_per_second, delay_millis, checkpoint_millis}};
+  if (health.latency_p99 != Duration()) {
+    for (const Duration latency : {health.latency_p50, health.latency_p95, health.latency_p99}) {
+      values.by_line.emplace_back(latency.micros());
+    }
+  }
+  return values;
 }
 
 }  // namespace

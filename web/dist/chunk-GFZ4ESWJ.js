@@ -1,1 +1,0 @@
-import{Z as d}from"/ui/assets/chunk-CUHFWSGP.js";function i({title:t,value:n,warn:a}){return d("div",{children:[d("dt",{children:t}),d("dd",{class:a?"warn":"",children:n})]})}export{i as a};

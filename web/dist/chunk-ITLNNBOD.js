@@ -1,2 +1,0 @@
-import{H as e}from"/ui/assets/chunk-CUHFWSGP.js";var r=t=>t==="default"?"":` --keyspace ${e(t)}`,o=t=>t.length>200||t.includes(`
-`)?"--file value.txt":e(t)||"''";export{r as a,o as b};
