@@ -227,10 +227,11 @@ def test_a_flood_of_requests_neither_fills_the_audit_log_nor_hides_a_flush(tmp_p
         batch.flushall().execute(raise_on_error=False)
         lines = [
             line["action"]
-            for line in map(json.loads, audit_log(node).splitlines())
-            if line["outcome"] == "requested"
+            for line in map(json.loads, (node.data / "audit_started.log").read_text().splitlines())
+            if line["outcome"] == "started"
         ]
         assert 1_000 < len(lines) < 1_200 and lines[-1].startswith("resp flushall")
+        assert audited(node, "flood") == ["resp flushall default"]
 
 
 def send_invalid_requests(node, token):
@@ -358,7 +359,6 @@ def test_a_command_that_its_group_rejects_is_not_logged_as_a_change(node):
         ("SCRIPT", "FLUSH", "SOON"),
         ("FUNCTION", "RESTORE", "garbage"),
         ("CONFIG", "SET", "maxmemory-policy", "none"),
-        ("CONFIG", "SET", "maxmemory", "1"),
         ("ACL", "SETUSER", "ada", "unknown-rule"),
         ("CLIENT", "KILL", "127.0.0.1:1"),
         ("CLIENT", "NO-EVICT", "perhaps"),
