@@ -12,7 +12,7 @@ import { Chart } from '../parts/chart'
 import { Fact } from '../parts/fact'
 import { History } from '../parts/history'
 import { Amount, Bad, Legend, Page, Section, Warn } from '../parts/page'
-import { extended, type Series } from '../parts/series'
+import { extended, type Line, type Series } from '../parts/series'
 import { Table } from '../parts/table'
 import { link, route } from '../router'
 
@@ -117,6 +117,8 @@ function RoundTrips({ rows, columns }: { rows: Node[]; columns: Node[] }) {
 const every = 2000
 const kib = (value: Maybe) => value && value / 1024
 const ofKib = (value: number | null): Quantity => bytes(value && value * 1024)
+/** A chart's lines of reference are round numbers in the unit of its points. */
+const inMib = (line: Line): Line => ({ ...line, points: line.points.map((value) => value && value / 1024), now: line.now && line.now / 1024 })
 const scale = (format: (value: number | null) => Quantity) => ({ format, label: (value: number) => text(format(value)) })
 
 function Charts({ node }: { node: Node }) {
@@ -132,7 +134,7 @@ function Charts({ node }: { node: Node }) {
       {(line) => (
         <>
           <Chart {...line('cpu_percent')} {...scale((value) => [count(value), value == null ? '' : '%'])} title="CPU, of one core" brief="CPU" />
-          <Chart {...line('memory_kib')} {...scale(ofKib)} title="Resident memory" brief="Memory" />
+          <Chart {...inMib(line('memory_kib'))} {...scale((value) => ofKib(value && value * 1024))} title="Resident memory" brief="Memory" />
           <Chart {...line('sent_kib_per_second')} {...scale(ofKib)} title="Sent to other nodes per second" brief="Sent/s" />
           <Chart {...line('received_kib_per_second')} {...scale(ofKib)} title="Received from them per second" brief="Received/s" />
         </>
@@ -155,7 +157,7 @@ function OneNode({ node }: { node: Node }) {
         !node.alive ? <><Warn>Node {node.id} does not respond.</Warn> {lost ? <Bad>{plural(lost, 'group')} {lost === 1 ? 'has' : 'have'} no leader.</Bad> : 'The other nodes go on without it.'}</>
         : node.unready ? <Warn>Node {node.id} is not ready: {node.unready}.</Warn>
         : isBehind(node) ? <>Node {node.id} is <Warn>{duration(node.lag)} behind</Warn>. Its disk needs {text(latency(node.sync))} for a sync.</>
-        : `Node ${node.id} is healthy, and its replicas are up to date.`
+        : `The replicas of node ${node.id} are up to date.`
       }
     >
       <Charts node={node} />
