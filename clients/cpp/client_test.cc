@@ -50,6 +50,12 @@ class FakeNode {
   [[nodiscard]] std::string address() const {
     return "127.0.0.1:" + std::to_string(acceptor_.local_endpoint().port());
   }
+  // Makes the slot map name `address` as the leader of all slots.
+  void report_leader(const std::string& address) {
+    const std::lock_guard lock(mutex_);
+    slot_map_ = "*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n+127.0.0.1\r\n:" +
+                address.substr(address.find(':') + 1) + "\r\n";
+  }
   // Returns all commands received so far, except requests for the slot map.
   [[nodiscard]] std::vector<std::vector<std::string>> heard() {
     const std::lock_guard lock(mutex_);
@@ -86,12 +92,16 @@ class FakeNode {
         (void)line();
         words.push_back(line());
       }
-      const std::string answer = words.front() == "KV.SLOTS" ? "-ERR no map\r\n" : asked(words);
+      const std::string answer = words.front() == "KV.SLOTS" ? slot_map() : asked(words);
       if (error || answer.empty()) {
         return;
       }
       asio::write(socket, asio::buffer(answer), error);
     }
+  }
+  std::string slot_map() {
+    const std::lock_guard lock(mutex_);
+    return slot_map_;
   }
   std::string asked(const std::vector<std::string>& words) {
     const std::lock_guard lock(mutex_);
@@ -105,6 +115,7 @@ class FakeNode {
   std::atomic<bool> ended_ = false;
   std::mutex mutex_;
   std::vector<std::vector<std::string>> heard_;
+  std::string slot_map_ = "-ERR no map\r\n";
   std::deque<std::thread> talks_;
   std::thread thread_;
 };
@@ -268,6 +279,80 @@ TEST(wire_client, a_failed_node_gets_no_call_until_it_reaches_the_majority_again
   }
   is_back = true;
   while (client->read({"GET", "k"}).wait().value().text != "first") {
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  }
+}
+
+// It accepts connections, but never responds. Tests give it timeouts that outlast them.
+struct SilentNode {
+  asio::io_context loop;
+  tcp::acceptor acceptor{loop, tcp::endpoint(asio::ip::make_address("127.0.0.1"), 0)};
+  std::string address = "127.0.0.1:" + std::to_string(acceptor.local_endpoint().port());
+};
+
+std::unique_ptr<Client> patient_client_of(std::vector<std::string> nodes) {
+  constexpr Duration kLong = Duration::seconds(3'600);
+  return Client::connect({.nodes = std::move(nodes), .timeout = kLong, .read_timeout = kLong})
+      .value();
+}
+
+TEST(wire_client, a_silent_address_delays_no_call_whether_it_is_configured_or_discovered) {
+  const SilentNode configured;
+  const SilentNode leader;
+  FakeNode other(in_order({"+other\r\n"}));
+  other.report_leader(leader.address);
+  const auto client = patient_client_of({configured.address, other.address()});
+  for (int calls = 0; calls < 4; ++calls) {
+    EXPECT_EQ(client->read({"GET", "k"}).wait().value().text, "other");
+    EXPECT_EQ(client->command({"FLUSHALL"}).wait().value().text, "other");
+  }
+  EXPECT_EQ(client->nodes().size(), 3u);
+}
+
+TEST(wire_client, the_commands_of_services_go_to_the_leader) {
+  FakeNode leader(in_order({"+leader\r\n"}));
+  FakeNode given(in_order({"+given\r\n"}));
+  given.report_leader(leader.address());
+  leader.report_leader(leader.address());
+  const auto client = patient_client_of({given.address()});
+  for (const char* const name : {"STREAM.HEARTBEAT", "LOCK.RENEW", "QUEUE.PURGE"}) {
+    int in_a_row = 0;
+    for (int tries = 0; tries < 6'000 && in_a_row < 5; ++tries) {
+      in_a_row = client->command({name, "a"}).wait().value().text == "leader" ? in_a_row + 1 : 0;
+      std::this_thread::sleep_for(std::chrono::milliseconds(10));
+    }
+    EXPECT_EQ(in_a_row, 5) << name;
+  }
+}
+
+void wait_for(const std::atomic<bool>& flag) {
+  while (!flag) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
+}
+
+TEST(wire_client, calls_on_a_key_stay_in_order_when_their_leader_passes_its_first_check) {
+  std::atomic<bool> has_first_begun = false;
+  std::atomic<bool> is_leader_checked = false;
+  std::atomic<bool> is_first_done = false;
+  FakeNode leader([&](const std::vector<std::string>& words) {
+    EXPECT_TRUE(words.front() == "HELLO" || is_first_done);
+    wait_for(has_first_begun);
+    is_leader_checked = true;
+    return "+OK\r\n";
+  });
+  FakeNode given([&](const auto&) {
+    has_first_begun = true;
+    wait_for(is_leader_checked);
+    std::this_thread::sleep_for(std::chrono::milliseconds(is_first_done ? 0 : 200));
+    is_first_done = true;
+    return "+OK\r\n";
+  });
+  given.report_leader(leader.address());
+  const auto client = patient_client_of({given.address()});
+  std::vector<Pending<Reply>> calls;
+  while (!is_first_done) {
+    calls.push_back(client->write({"INCR", "k"}));
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
 }

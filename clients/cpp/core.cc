@@ -21,17 +21,18 @@ namespace asio = boost::asio;
 constexpr auto kSweepInterval = std::chrono::milliseconds(10);
 constexpr auto kIdleSweepInterval = std::chrono::seconds(1);
 constexpr auto kSlotsRefreshInterval = std::chrono::seconds(5);
-// A client that sends all calls to one node, such as a lock session, waits this long before it asks
-// for the cluster's nodes (KV.SLOTS). It needs the other nodes only for failover. Most sessions end
-// sooner, and so never send that request.
-constexpr auto kFirstNodeRefreshDelay = std::chrono::seconds(1);
-constexpr auto kNodeRefreshInterval = std::chrono::minutes(1);
+// A lock session asks for the slot map this long after its first reply. That reply has pinned the
+// cluster by then, and most sessions end sooner.
+constexpr auto kSessionFirstSlotsDelay = std::chrono::seconds(1);
+// A command that no other call must follow goes to another node if its leader has owed a reply for
+// this long. The lease of a stream worker is too short to wait for the read timeout.
+constexpr auto kLeaderOverdueAfter = std::chrono::milliseconds(50);
 // A frozen node keeps its connections open, so a blocking call could wait on it without noticing.
 // If a call may block for longer than this, the client pings the node periodically, and drops the
 // connection once the node has not responded for this long.
 constexpr std::chrono::milliseconds kBlockingCallIdleTimeout(7'000);
 constexpr auto kLivenessProbeInterval = std::chrono::seconds(2);
-constexpr auto kHealthCheckInterval = std::chrono::seconds(1);  // for avoided nodes
+constexpr auto kHealthCheckInterval = std::chrono::seconds(1);
 constexpr auto kRetryBackoffMin = std::chrono::milliseconds(10);
 constexpr int kRetryBackoffDoublingsMax = 5;
 // A node sends at least one message per second on every watch. If a watch receives nothing for this
@@ -80,13 +81,10 @@ bool is_retryable(const Request& request, const Status& error) {
 }
 
 // Interprets the reply to HELLO, which needs no permission. Unlike PING, it reveals a node that is
-// cut off from the majority, because such a node reports the role "replica". An error that no retry
-// can fix counts as healthy, so that the calls report it.
+// cut off from the majority, because such a node reports the role "replica".
 bool is_healthy(const ParsedReply& hello) {
-  if (!hello.ok()) {
-    return info_of(hello.status().code()).retry == RetrySafety::kNo;
-  }
-  return !std::ranges::contains(hello->items, std::string_view("replica"), &Reply::text);
+  return hello.ok() &&
+         !std::ranges::contains(hello->items, std::string_view("replica"), &Reply::text);
 }
 
 // Returns true for errors that suggest that the address belongs to another cluster or program.
@@ -139,7 +137,7 @@ bool precedes_deduplication(Code code) {
 
 }  // namespace
 
-Result<std::unique_ptr<ClientCore>> ClientCore::open(const ClientOptions& options, bool is_sticky) {
+Result<std::unique_ptr<ClientCore>> ClientCore::open(const ClientOptions& options, User user) {
   RETURN_IF_ERROR(check_client_options(options));
   std::vector<Address> seeds;
   for (const std::string& node : options.nodes) {
@@ -160,17 +158,23 @@ Result<std::unique_ptr<ClientCore>> ClientCore::open(const ClientOptions& option
     RETURN_IF_ERROR(tls);
     settings.tls = *tls;
   }
-  return std::make_unique<ClientCore>(options, Router(std::move(seeds), is_sticky), settings);
+  // A discovered address might lead to an unrelated server, which must not get the credentials of a
+  // session. TLS rules that out.
+  const bool may_discover =
+      user == User::kClient || settings.tls != nullptr || settings.handshake_commands == 0;
+  return std::make_unique<ClientCore>(options, user, Router(std::move(seeds), may_discover),
+                                      settings);
 }
 
-ClientCore::ClientCore(const ClientOptions& options, Router router,
+ClientCore::ClientCore(const ClientOptions& options, User user, Router router,
                        const NodeConnection::Settings& settings)
     : options_(options),
+      is_lock_session_(user == User::kLockSession),
       settings_(settings),
       work_guard_(asio::make_work_guard(loop_)),
       timer_(loop_),
       router_(std::move(router)),
-      slots_refresh_at_(router_.is_sticky() ? Time::max() : Time()),
+      slots_refresh_at_(is_lock_session_ ? Time::max() : Time()),
       id_prefix_(random_id_prefix()),
       thread_([this] {
         mark_event_loop_thread();
@@ -288,13 +292,42 @@ std::shared_ptr<NodeConnection> ClientCore::connect_to(size_t node,
 }
 
 void ClientCore::send(const RequestRef& request) {
-  request->node = router_.pick_node(request->slot, request->attempts);
+  if (must_hold(*request)) {
+    return held_.push_back(request);
+  }
+  request->node = pick_node(*request);
   const bool is_dedicated = request->stream != nullptr || request->block_time.count() != 0;
   if (is_dedicated) {
     send_dedicated(request);
   } else {
     send_shared(request);
   }
+}
+
+bool ClientCore::must_hold(const Request& request) const {
+  const bool keeps_order = request.slot >= 0 && request.attempts == 0 &&
+                           request.retry_policy == RetryPolicy::kIdempotent;
+  return router_.awaits_first_node() || (keeps_order && pending_barriers_ > 0);
+}
+
+void ClientCore::send_held() {
+  for (const RequestRef& request : std::exchange(held_, {})) {
+    if (request->done) {
+      send(request);
+    }
+  }
+  flush();
+}
+
+size_t ClientCore::pick_node(const Request& request) {
+  const size_t node = router_.pick_node(request.slot, request.attempts);
+  if (request.retry_policy != RetryPolicy::kIfNotApplied || node >= connections_.size() ||
+      connections_[node] == nullptr ||
+      !connections_[node]->is_silent_since(now() - kLeaderOverdueAfter)) {
+    return node;
+  }
+  const size_t next = router_.pick_node(-1, 1);
+  return next != node ? next : router_.pick_node(-1, 1);
 }
 
 void ClientCore::send_shared(const RequestRef& request) {
@@ -355,50 +388,73 @@ void ClientCore::pool_connection(Request& request) {
   idle_connections_.emplace(request.node, std::move(request.connection));
 }
 
+// Checks that the node on which a call is blocked is still alive.
 void ClientCore::probe(Request& blocking_request) {
   blocking_request.next_probe_at = now() + kLivenessProbeInterval;
-  const auto ping = std::make_shared<Request>();
-  append_command({"PING"}, ping->bytes);
-  ping->node = blocking_request.node;
-  ping->deadline = now() + kBlockingCallIdleTimeout;
-  // The ping checks that the node on which the call `blocking_request` is blocked is still alive.
-  ping->retry_policy = RetryPolicy::kNever;
-  ping->done = [connection = blocking_request.connection](const ParsedReply& reply) {
-    if (reply.ok()) {
-      connection->reset_read_timeout();
-    }
-  };
-  ping->in_flight_position = in_flight_.insert(in_flight_.end(), ping);
-  send_shared(ping);
+  send_probe(blocking_request.node, "PING", now() + kBlockingCallIdleTimeout,
+             [connection = blocking_request.connection](const ParsedReply& reply) {
+               if (reply.ok()) {
+                 connection->reset_read_timeout();
+               }
+             });
 }
 
-void ClientCore::check_avoided_nodes(Time time) {
-  if (router_.avoided().empty() || time < health_checks_at_) {
-    return;
-  }
-  health_checks_at_ = time + kHealthCheckInterval;
-  for (const size_t node : router_.avoided()) {
-    if (nodes_being_checked_.insert(node).second) {
-      check_health(node);
+// ---- the health of nodes ------------------------------------------------------------------------
+
+void ClientCore::send_probe(size_t node, std::string_view command, Time deadline,
+                            UniqueFunction<void(ParsedReply)> done) {
+  const auto request = std::make_shared<Request>();
+  append_command({command}, request->bytes);
+  request->node = node;
+  request->retry_policy = RetryPolicy::kNever;
+  request->deadline = deadline;
+  request->done = std::move(done);
+  request->in_flight_position = in_flight_.insert(in_flight_.end(), request);
+  send_shared(request);
+}
+
+// A check needs no deadline, because the read timeout of its connection applies. Its result is
+// posted, so that a client that is being closed sends no held call.
+void ClientCore::check_unhealthy_nodes() {
+  health_checks_at_ = now() + kHealthCheckInterval;
+  for (size_t node = 0; node < router_.nodes().size(); ++node) {
+    if (!router_.is_healthy(node) && nodes_being_checked_.insert(node).second) {
+      send_probe(node, "HELLO", Time::max(), [this, node](const ParsedReply& reply) {
+        nodes_being_checked_.erase(node);
+        asio::post(loop_, [this, node, ok = is_healthy(reply)] { on_health_check(node, ok); });
+      });
     }
   }
 }
 
-void ClientCore::check_health(size_t node) {
-  const auto check = std::make_shared<Request>();
-  append_command({"HELLO"}, check->bytes);
-  check->node = node;
-  check->retry_policy = RetryPolicy::kNever;
-  check->deadline = Time::max();  // the read timeout of the connection applies
-  check->done = [this, node](const ParsedReply& reply) {
-    nodes_being_checked_.erase(node);
-    if (is_healthy(reply)) {
-      router_.restore(node);
-    }
-  };
-  check->in_flight_position = in_flight_.insert(in_flight_.end(), check);
-  send_shared(check);
+void ClientCore::on_health_check(size_t node, bool has_passed) {
+  if (has_passed) {
+    hold_until_earlier_calls_complete();
+    router_.restore(node);
+  } else {
+    router_.avoid(node);
+  }
+  send_held();
 }
+
+// A node that becomes usable takes over slots from the others. Its first calls must not overtake
+// the earlier calls on the same keys, so they wait for a PING behind those.
+void ClientCore::hold_until_earlier_calls_complete() {
+  for (size_t node = 0; node < connections_.size() && !is_lock_session_; ++node) {
+    if (router_.is_healthy(node) && connections_[node] != nullptr &&
+        connections_[node]->is_busy()) {
+      ++pending_barriers_;
+      send_probe(node, "PING", Time::max(), [this](const ParsedReply&) {
+        asio::post(loop_, [this] {
+          --pending_barriers_;
+          send_held();
+        });
+      });
+    }
+  }
+}
+
+// ---- replies, retries and timeouts --------------------------------------------------------------
 
 void ClientCore::resume(const RequestRef& request) {
   asio::post(loop_, [request] {
@@ -441,16 +497,11 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
     request->deadline = Time::max();
     return request->stream->on_event(std::move(*reply));
   }
-  // A client that sends all calls to one node, such as a lock session, now schedules the discovery
-  // of other nodes for failover. A discovered address might lead to an unrelated server, which must
-  // not get our credentials. So discovery is enabled only if TLS verifies the server, or if we send
-  // no credentials.
-  if (reply.ok() && slots_refresh_at_ == Time::max() &&
-      (settings_.tls != nullptr || settings_.handshake_commands == 0)) {
-    slots_refresh_at_ = now() + kFirstNodeRefreshDelay;
+  if (reply.ok() && slots_refresh_at_ == Time::max()) {
+    slots_refresh_at_ = now() + kSessionFirstSlotsDelay;
   }
-  const bool is_foreign_node =
-      router_.is_fallback(request->node) && may_be_other_cluster(reply.status());
+  const bool is_foreign_node = is_lock_session_ && router_.is_discovered(request->node) &&
+                               may_be_other_cluster(reply.status());
   if (reply.ok() || !(is_foreign_node || is_retryable(*request, reply.status()))) {
     pool_connection(*request);
     if (request->is_write && request->has_unknown_outcome &&
@@ -468,28 +519,29 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
   // failed, that is true only if some attempt has ended with an unknown outcome
   // (`has_unknown_outcome`).
   request->may_have_executed = request->has_unknown_outcome;
-  router_.fail_over_from(request->node);
+  if (is_lock_session_) {
+    router_.fail_over_from(request->node);  // its next renewal may have no time for this node
+  }
   retry(request, reply.status());
 }
 
 void ClientCore::on_connection_lost(NodeConnection&, std::vector<RequestRef> requests,
                                     const Status& status, bool is_permanent) {
   // A connection without requests may have been closed because it was idle.
-  if (!requests.empty() && !is_permanent && router_.nodes().size() > 1) {
+  if (!requests.empty() && router_.nodes().size() > 1) {
     router_.avoid(requests.front()->node);
   }
+  // An error such as a rejected certificate may concern only this address.
+  const bool is_final =
+      is_permanent && (router_.nodes().size() == 1 || !router_.has_healthy_node());
   bool had_only_checks = !requests.empty();
   for (const RequestRef& request : requests) {
     const bool is_check = request->retry_policy == RetryPolicy::kNever;
-    if (!is_check) {
-      had_only_checks = false;
-      router_.fail_over_from(request->node);
-    }
+    had_only_checks = had_only_checks && is_check;
     if (!request->done) {
       continue;
     }
-    if (is_check ||
-        (is_permanent && !request->may_have_executed && !router_.is_fallback(request->node))) {
+    if (is_check || (is_final && !request->may_have_executed)) {
       complete_request(request, status);
     } else if (request->may_have_executed && request->retry_policy == RetryPolicy::kIfNotApplied) {
       complete_request(request, Status(Code::kUnknownOutcome, status.message()));
@@ -499,7 +551,7 @@ void ClientCore::on_connection_lost(NodeConnection&, std::vector<RequestRef> req
     }
   }
   // A lost connection suggests a failover, so the slot map is refreshed at the next periodic check.
-  if (!router_.is_sticky() && !had_only_checks) {
+  if (!had_only_checks && slots_refresh_at_ != Time::max()) {
     slots_refresh_at_ = Time();
   }
 }
@@ -553,7 +605,8 @@ void ClientCore::sweep() {
       // depend on whether the deadline passed during an attempt or between two attempts.
       abandon_request(request, request->attempts > 0 ? Code::kUnavailable : Code::kTimeout,
                       str_format("no response in time, after {} tries", request->attempts + 1));
-    } else if (request->block_time > kBlockingCallIdleTimeout && request->next_probe_at <= time) {
+    } else if (request->block_time > kBlockingCallIdleTimeout && request->connection != nullptr &&
+               request->next_probe_at <= time) {
       probe(*request);
     }
   }
@@ -575,13 +628,15 @@ void ClientCore::sweep() {
     }
   }
   if (slot_map_requests_ == 0 && time >= slots_refresh_at_) {
-    slots_refresh_at_ = time + (router_.is_sticky() ? kNodeRefreshInterval : kSlotsRefreshInterval);
-    request_slot_map({"KV.SLOTS"}, 0);
-    if (!router_.is_sticky()) {
-      request_slot_map({"KV.SLOTS", "QUEUES"}, kFirstQueueSlot);
+    slots_refresh_at_ = time + kSlotsRefreshInterval;
+    if (!is_lock_session_) {
+      request_slot_map({"KV.SLOTS"}, 0);
     }
+    request_slot_map({"KV.SLOTS", "QUEUES"}, kFirstObjectSlot);
   }
-  check_avoided_nodes(time);
+  if (time >= health_checks_at_) {
+    check_unhealthy_nodes();
+  }
   flush();
   is_idle_ = in_flight_.size() == nodes_being_checked_.size();
   timer_.expires_after(is_idle_ ? kIdleSweepInterval : kSweepInterval);
@@ -601,7 +656,11 @@ void ClientCore::request_slot_map(const Words& command, int first_slot) {
     --slot_map_requests_;
     if (reply.ok()) {
       const std::lock_guard lock(mutex_);
+      const size_t known_nodes = router_.nodes().size();
       router_.update_slots(*reply, first_slot);
+      if (router_.nodes().size() > known_nodes) {
+        health_checks_at_ = Time();
+      }
     }
   };
   request->in_flight_position = in_flight_.insert(in_flight_.end(), request);

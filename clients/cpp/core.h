@@ -3,8 +3,8 @@
 //
 // Calls are queued under a lock, which is held only for the push. The thread takes all queued
 // calls, passes each to the connection of its node, and then flushes each connection once. A failed
-// attempt is retried at another node with exponential backoff. A node whose connection has failed
-// is avoided until it passes a health check. A periodic sweep ends the calls that have timed out.
+// attempt is retried at another node with exponential backoff. A node gets calls once it has passed
+// a health check, until its connection fails. A periodic sweep ends the calls that have timed out.
 #pragma once
 
 #include <boost/asio/executor_work_guard.hpp>
@@ -34,11 +34,14 @@ namespace quorate::wire {
 
 class ClientCore final : public NodeConnection::ReplyHandler {
  public:
-  // If `is_sticky` is set, the ClientCore is "sticky": all calls go to one node until it fails (see
-  // Router). Fails only for invalid options.
+  // A lock session makes no calls on keys, and is more careful with discovered nodes.
+  enum class User : uint8_t { kClient, kLockSession };
+
+  // Fails only for invalid options.
   [[nodiscard]] static Result<std::unique_ptr<ClientCore>> open(const ClientOptions& options,
-                                                                bool is_sticky);
-  ClientCore(const ClientOptions& options, Router router, const NodeConnection::Settings& settings);
+                                                                User user);
+  ClientCore(const ClientOptions& options, User user, Router router,
+             const NodeConnection::Settings& settings);
   ~ClientCore() override;
   ClientCore(const ClientCore&) = delete;
   ClientCore& operator=(const ClientCore&) = delete;
@@ -69,6 +72,9 @@ class ClientCore final : public NodeConnection::ReplyHandler {
 
   void dispatch_submitted();
   void send(const RequestRef& request);
+  [[nodiscard]] bool must_hold(const Request& request) const;
+  void send_held();
+  [[nodiscard]] size_t pick_node(const Request& request);
   void retry(const RequestRef& request, const Status& status);
   void complete_request(const RequestRef& request, ParsedReply result);
   // Ends a call that has no response. The error has the code `code`, unless the call is a write
@@ -86,11 +92,16 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   void flush();
   void sweep();
   void probe(Request& blocking_request);
-  void check_avoided_nodes(Time time);
-  void check_health(size_t node);
+  // Sends a command that is meant for one node, and is never retried.
+  void send_probe(size_t node, std::string_view command, Time deadline,
+                  UniqueFunction<void(ParsedReply)> done);
+  void check_unhealthy_nodes();
+  void on_health_check(size_t node, bool has_passed);
+  void hold_until_earlier_calls_complete();
   void request_slot_map(const std::vector<std::string_view>& command, int first_slot);
 
   const ClientOptions options_;
+  const bool is_lock_session_;
   const NodeConnection::Settings settings_;
   boost::asio::io_context loop_{1};
   boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_guard_;
@@ -104,6 +115,8 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   std::multimap<size_t, std::shared_ptr<NodeConnection>> idle_connections_;
   std::list<RequestRef> in_flight_;
   std::vector<RequestRef> backing_off_;  // requests that wait for their backoff
+  std::vector<RequestRef> held_;         // requests that wait in order; see must_hold()
+  int pending_barriers_ = 0;             // see hold_until_earlier_calls_complete()
   bool is_idle_ = true;                  // no call was in progress at the last sweep
   Time slots_refresh_at_;
   Time health_checks_at_;
@@ -237,7 +250,9 @@ Pending<T> send_read(ClientCore& core, const Words& words, std::string_view key,
 // The key that determines which node receives a write.
 struct WriteTarget {
   std::string_view key = {};  // empty: any node
-  int first_slot = 0;         // kFirstQueueSlot if `key` is the name of a queue
+  int first_slot = 0;         // kFirstObjectSlot if `key` names a queue, a lock domain or a pool
+
+  [[nodiscard]] int slot() const { return key.empty() ? -1 : first_slot + slot_of(key); }
 };
 
 template <class T>
@@ -247,7 +262,7 @@ Pending<T> send_write(ClientCore& core, const Words& words, const WriteTarget& t
     return failed_call<T>(std::move(status));
   }
   const RequestWithResult<T> call(decode, options.timeout.value_or(core.timeout()));
-  call.request->slot = target.key.empty() ? -1 : target.first_slot + slot_of(target.key);
+  call.request->slot = target.slot();
   const std::string id =
       options.idempotency_key ? *options.idempotency_key : core.next_idempotency_key();
   set_command(words, options.fence, id, *call.request);

@@ -132,6 +132,7 @@ class RemoteLockBackend final : public locks::VerbLockBackend<RemoteLockBackend>
     const auto request = std::make_shared<wire::Request>();
     request->deadline = wire::deadline_after(core_->timeout());
     request->is_retryable = is_call_retryable;
+    request->slot = wire::kFirstObjectSlot + slot_of(domain_argument_);
     const std::lock_guard guard(mutex_);
     wire::set_command({"LOCK.CALL", cluster_id_, V::kVerb.name, domain_argument_, body},
                       std::nullopt, key, *request);
@@ -199,7 +200,8 @@ Result<std::unique_ptr<LockSession>> LockSession::connect(const ClientOptions& c
   RETURN_IF_ERROR(locks::check_session_options(options));
   ClientOptions client_options = cluster;
   client_options.keyspace.reset();
-  Result<std::unique_ptr<wire::ClientCore>> core = wire::ClientCore::open(client_options, true);
+  Result<std::unique_ptr<wire::ClientCore>> core =
+      wire::ClientCore::open(client_options, wire::ClientCore::User::kLockSession);
   RETURN_IF_ERROR(core);
   const bool has_explicit_owner = options.owner.has_value();
   if (!has_explicit_owner) {

@@ -63,8 +63,8 @@ auto NodeConnection::guard_handler(Handler handler) {
 }
 
 void NodeConnection::add(RequestRef request) {
-  const bool is_idle = unsent_.empty() && awaiting_reply_.empty();
-  read_timeout_ = std::min(is_idle ? settings_.read_timeout : read_timeout_, request->read_timeout);
+  read_timeout_ =
+      std::min(is_busy() ? read_timeout_ : settings_.read_timeout, request->read_timeout);
   unsent_.push_back(std::move(request));
 }
 
@@ -87,11 +87,14 @@ void NodeConnection::close() {
 }
 
 void NodeConnection::check_timeout(Time time) {
-  const bool expects_reply = state_ == State::kConnecting || !awaiting_reply_.empty() || writing_;
-  if (state_ != State::kIdle && expects_reply && !is_read_paused_ &&
-      time - last_activity_ > read_timeout_) {
+  if (is_silent_since(time - read_timeout_)) {
     fail("the node does not respond");
   }
+}
+
+bool NodeConnection::is_silent_since(Time time) const {
+  const bool expects_reply = state_ == State::kConnecting || !awaiting_reply_.empty() || writing_;
+  return state_ != State::kIdle && expects_reply && !is_read_paused_ && last_activity_ < time;
 }
 
 void NodeConnection::reset_read_timeout() {

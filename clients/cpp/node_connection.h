@@ -49,7 +49,7 @@ struct Request {
   enum class RetryPolicy : uint8_t {
     kIdempotent,    // safe to retry: a read, or a write with an idempotency key
     kIfNotApplied,  // retry only if the last attempt is known to have had no effect
-    kNever,         // a health check, which only its own node can respond to
+    kNever,         // a probe, which only its own node can respond to
   };
 
   std::string bytes;
@@ -130,6 +130,11 @@ class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
   // Restarts the read timeout. Called when a reply on another connection shows that the same node
   // is alive.
   void reset_read_timeout();
+
+  // Returns true if a request has no reply yet.
+  [[nodiscard]] bool is_busy() const { return !unsent_.empty() || !awaiting_reply_.empty(); }
+  // Returns true if a reply has been due since `time`, and the node has sent nothing.
+  [[nodiscard]] bool is_silent_since(Time time) const;
 
  private:
   enum class State : uint8_t { kIdle, kConnecting, kHandshaking, kOpen };

@@ -81,9 +81,9 @@ std::vector<std::string> queue_words(const V& verb) {
 
 wire::Words views_of(const std::vector<std::string>& words) { return {words.begin(), words.end()}; }
 
-int queue_slot(std::string_view name) { return wire::kFirstQueueSlot + slot_of(name); }
+int queue_slot(std::string_view name) { return wire::kFirstObjectSlot + slot_of(name); }
 
-wire::WriteTarget queue_target(std::string_view name) { return {name, wire::kFirstQueueSlot}; }
+wire::WriteTarget queue_target(std::string_view name) { return {name, wire::kFirstObjectSlot}; }
 
 // The parts of a batch share one idempotency key and one timeout, and have no fence.
 bool may_batch(const WriteOptions& options) {

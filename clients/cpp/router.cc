@@ -2,6 +2,8 @@
 #include "clients/cpp/router.h"
 
 #include <algorithm>
+#include <ranges>
+#include <utility>
 
 namespace quorate::wire {
 namespace {
@@ -25,14 +27,12 @@ bool is_range(const Reply& range) {
 
 }  // namespace
 
-size_t Router::index_of(const Address& node) {
-  const auto found = std::find(nodes_.begin(), nodes_.end(), node);
-  const size_t number = static_cast<size_t>(found - nodes_.begin());
-  if (found == nodes_.end()) {
-    nodes_.push_back(node);
-  }
-  return number;
-}
+// A single seed needs no check, because there is no other node to try.
+Router::Router(std::vector<Address> seeds, bool may_discover)
+    : nodes_(std::move(seeds)),
+      health_(nodes_.size(), nodes_.size() == 1 ? Health::kHealthy : Health::kUnknown),
+      seed_count_(nodes_.size()),
+      may_discover_(may_discover) {}
 
 bool Router::update_slots(const Reply& slots, int first_slot) {
   if (slots.kind != Reply::Kind::kArray || slots.items.empty() ||
@@ -41,74 +41,74 @@ bool Router::update_slots(const Reply& slots, int first_slot) {
   }
   // A slot that the reply does not list keeps its last known leader, which is as good a guess as
   // any.
-  leaders_.resize(kFirstQueueSlot + kSlots, static_cast<uint16_t>(kNodesMax));
+  leaders_.resize(kFirstObjectSlot + kSlots, static_cast<uint16_t>(kNodesMax));
   for (const Reply& range : slots.items) {
-    // items[2] is the leader, and the remaining items are followers. A client that routes by slot
-    // needs only the leaders. A client that sends all calls to one node (`is_sticky_`) also records
-    // the followers, as nodes to fail over to.
-    for (size_t at = 2; at < (is_sticky_ ? range.items.size() : 3); ++at) {
-      const Reply& node = range.items[at];
-      if (!is_node(node) || node.items[0].text.empty() || nodes_.size() >= kNodesMax) {
-        continue;  // no usable address, or too many nodes
-      }
-      const size_t number =
-          index_of({node.items[0].text, static_cast<uint16_t>(node.items[1].integer)});
-      for (int64_t slot = range.items[0].integer; at == 2 && slot <= range.items[1].integer;
-           ++slot) {
-        leaders_[static_cast<size_t>(first_slot + slot)] = static_cast<uint16_t>(number);
-      }
+    const auto leader = static_cast<uint16_t>(add_node(range.items[2]));
+    for (int64_t slot = range.items[0].integer; slot <= range.items[1].integer; ++slot) {
+      leaders_[static_cast<size_t>(first_slot + slot)] = leader;
+    }
+    for (const Reply& follower : range.items | std::views::drop(3)) {
+      (void)add_node(follower);  // a node to fail over to
     }
   }
   return true;
 }
 
+size_t Router::add_node(const Reply& node) {
+  if (!is_node(node) || node.items[0].text.empty()) {
+    return kNodesMax;
+  }
+  const Address address = {node.items[0].text, static_cast<uint16_t>(node.items[1].integer)};
+  if (const auto found = std::ranges::find(nodes_, address); found != nodes_.end()) {
+    return static_cast<size_t>(found - nodes_.begin());
+  }
+  if (!may_discover_ || nodes_.size() >= kNodesMax) {
+    return kNodesMax;
+  }
+  nodes_.push_back(address);
+  health_.push_back(Health::kUnknown);
+  return nodes_.size() - 1;
+}
+
 size_t Router::pick_node(int slot, int attempts) {
-  if (is_sticky_) {
-    while (!is_usable(sticky_node_)) {
-      sticky_node_ = next_sticky_node();
-    }
-    return sticky_node_;
-  }
-  const auto usable_from = [this](size_t node) {
-    while (!is_usable(node)) {
-      node = (node + 1) % nodes_.size();
-    }
-    return node;
-  };
+  // The first attempts for one slot all go to the same node, so that calls on a key stay in order.
   if (attempts == 0 && leaders_.empty()) {
-    return usable_from(0);  // the first calls stay in order, behind the requests for the slot maps
+    return usable_node_from(default_node_);
   }
-  if (slot >= 0 && attempts == 0) {
-    const uint16_t leader = leaders_[static_cast<size_t>(slot)];
-    if (leader < nodes_.size()) {
-      return usable_from(leader);  // always the same node, so that calls on a key stay in order
-    }
+  if (attempts == 0 && slot >= 0) {
+    const size_t leader = leaders_[static_cast<size_t>(slot)];
+    return usable_node_from(leader < nodes_.size() ? leader : default_node_);
   }
-  while (!is_usable(round_robin_counter_ % nodes_.size())) {
-    ++round_robin_counter_;
+  const size_t node = usable_node_from(next_node_);
+  next_node_ = (node + 1) % nodes_.size();
+  return node;
+}
+
+size_t Router::usable_node_from(size_t node) const {
+  const bool is_last_resort = !is_healthy(node) && !has_healthy_node();
+  while (!is_healthy(node) &&
+         !(is_last_resort && (!is_discovered(node) || health_[node] == Health::kFailed))) {
+    node = (node + 1) % nodes_.size();
   }
-  return round_robin_counter_++ % nodes_.size();
+  return node;
 }
 
 void Router::fail_over_from(size_t node) {
-  if (is_sticky_ && node == sticky_node_) {
-    sticky_node_ = next_sticky_node();
+  leaders_.clear();
+  default_node_ = next_node_ = (node + 1) % nodes_.size();
+}
+
+void Router::avoid(size_t node) {
+  if (is_healthy(node) || !is_discovered(node)) {
+    health_[node] = Health::kFailed;
   }
 }
 
-bool Router::is_usable(size_t node) const {
-  return !avoided_.contains(node) || avoided_.size() == nodes_.size();
-}
+bool Router::has_healthy_node() const { return std::ranges::contains(health_, Health::kHealthy); }
 
-size_t Router::next_sticky_node() {
-  const size_t discovered_count = nodes_.size() - seed_count_;
-  if (sticky_node_ + 1 < seed_count_) {
-    return sticky_node_ + 1;
-  }
-  if (sticky_node_ + 1 == seed_count_ && discovered_count != 0) {
-    return seed_count_ + round_robin_counter_++ % discovered_count;
-  }
-  return 0;
+bool Router::awaits_first_node() const {
+  return !has_healthy_node() &&
+         std::ranges::contains(health_ | std::views::take(seed_count_), Health::kUnknown);
 }
 
 }  // namespace quorate::wire

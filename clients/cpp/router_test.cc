@@ -33,10 +33,17 @@ Reply range(int64_t first, int64_t last, const std::string& host, int64_t port) 
   return array({integer(first), integer(last), array({text(host), integer(port)})});
 }
 
+void pass_checks(Router& router) {
+  for (size_t node = 0; node < router.nodes().size(); ++node) {
+    router.restore(node);
+  }
+}
+
 TEST(wire_router, a_call_goes_to_the_node_that_leads_its_slot) {
   Router router(kSeeds);
   ASSERT_TRUE(router.update_slots(array({range(0, 9, "b", 2), range(10, 16383, "c", 3)})));
   ASSERT_EQ(router.nodes().size(), 3u);
+  pass_checks(router);
   EXPECT_EQ(router.pick_node(0, 0), 1u);
   EXPECT_EQ(router.pick_node(9, 0), 1u);
   EXPECT_EQ(router.pick_node(10, 0), 2u);
@@ -48,12 +55,13 @@ TEST(wire_router, a_call_goes_to_the_node_that_leads_its_slot) {
 
 TEST(wire_router, queues_and_keys_have_separate_slot_maps) {
   Router router(kSeeds);
-  ASSERT_TRUE(
-      router.update_slots(array({range(0, 9, "b", 2), range(10, 16383, "c", 3)}), kFirstQueueSlot));
+  ASSERT_TRUE(router.update_slots(array({range(0, 9, "b", 2), range(10, 16383, "c", 3)}),
+                                  kFirstObjectSlot));
   ASSERT_TRUE(router.update_slots(array({range(0, 16383, "a", 1)})));
+  pass_checks(router);
   EXPECT_EQ(router.pick_node(16383, 0), 0u);
-  EXPECT_EQ(router.pick_node(kFirstQueueSlot, 0), 1u);
-  EXPECT_EQ(router.pick_node(kFirstQueueSlot + 16383, 0), 2u);
+  EXPECT_EQ(router.pick_node(kFirstObjectSlot, 0), 1u);
+  EXPECT_EQ(router.pick_node(kFirstObjectSlot + 16383, 0), 2u);
 }
 
 TEST(wire_router, retries_and_calls_without_a_key_go_to_the_nodes_round_robin) {
@@ -63,42 +71,83 @@ TEST(wire_router, retries_and_calls_without_a_key_go_to_the_nodes_round_robin) {
   EXPECT_NE(router.pick_node(-1, 0), router.pick_node(-1, 0));
 }
 
-TEST(wire_router, failover_retries_all_seed_nodes_before_each_discovered_node) {
-  Router router(kSeeds, true);
+TEST(wire_router, a_discovered_node_gets_no_call_before_it_has_passed_a_check) {
+  Router router({{"balancer", 1}});
+  ASSERT_TRUE(router.update_slots(array({range(0, 16383, "c", 3)})));
+  for (const size_t failed : {size_t{1}, size_t{0}}) {
+    router.avoid(failed);
+    for (int attempts = 0; attempts < 3; ++attempts) {
+      EXPECT_EQ(router.pick_node(5, attempts), 0u);
+      EXPECT_EQ(router.pick_node(-1, attempts), 0u);
+    }
+  }
+  router.restore(1);
+  EXPECT_EQ(router.pick_node(5, 0), 1u);
+}
+
+TEST(wire_router, without_discovery_a_call_goes_to_its_leader_only_if_that_is_a_seed) {
+  Router router(kSeeds, /*may_discover=*/false);
+  ASSERT_TRUE(router.update_slots(array({range(0, 9, "b", 2), range(10, 16383, "c", 3)})));
+  pass_checks(router);
+  EXPECT_EQ(router.nodes(), kSeeds);
+  EXPECT_EQ(router.pick_node(9, 0), 1u);
+  EXPECT_EQ(router.pick_node(10, 0), 0u);
+}
+
+TEST(wire_router, calls_wait_until_one_seed_has_passed_a_check_or_all_have_failed) {
+  EXPECT_FALSE(Router({{"a", 1}}).awaits_first_node());
+  for (const bool second_passes : {true, false}) {
+    Router router(kSeeds);
+    router.avoid(0);
+    EXPECT_TRUE(router.awaits_first_node());
+    if (second_passes) {
+      router.restore(1);
+    } else {
+      router.avoid(1);
+    }
+    EXPECT_FALSE(router.awaits_first_node());
+  }
+}
+
+TEST(wire_router, a_failover_visits_the_followers_too_and_lasts_until_the_next_map) {
+  Router router(kSeeds);
   Reply line = range(0, 16383, "c", 3);
   line.items.push_back(array({text("d"), integer(4)}));  // a node that leads no slots
   ASSERT_TRUE(router.update_slots(array({line})));
+  pass_checks(router);
   std::vector<size_t> visited;
-  for (int failures = 0; failures < 7; ++failures) {
+  for (int failures = 0; failures < 4; ++failures) {
     visited.push_back(router.pick_node(5, 0));
-    EXPECT_EQ(router.pick_node(-1, 3), visited.back());
     router.fail_over_from(visited.back());
     router.fail_over_from(visited.back());  // a second call failed on the same node
   }
-  EXPECT_EQ(visited, (std::vector<size_t>{0, 1, 2, 0, 1, 3, 0}));
+  EXPECT_EQ(visited, (std::vector<size_t>{2, 3, 0, 1}));
+  router.fail_over_from(2);
+  ASSERT_TRUE(router.update_slots(array({line})));
+  EXPECT_EQ(router.pick_node(5, 0), 2u);
 }
 
 TEST(wire_router, an_avoided_node_gets_no_call_unless_all_nodes_are_avoided) {
-  for (const bool is_sticky : {false, true}) {
-    Router router(kSeeds, is_sticky);
-    router.avoid(0);
-    EXPECT_EQ(router.pick_node(5, 0), 1u);
-    ASSERT_TRUE(router.update_slots(array({range(0, 16383, "a", 1)})));
-    for (int attempts = 0; attempts < 3; ++attempts) {
-      EXPECT_EQ(router.pick_node(5, attempts), 1u);
-      EXPECT_EQ(router.pick_node(-1, attempts), 1u);
-      router.fail_over_from(1);
-    }
-    router.avoid(1);
-    EXPECT_EQ(router.pick_node(5, 0), 0u);
-    router.restore(1);
-    EXPECT_EQ(router.pick_node(5, 0), 1u);
+  Router router(kSeeds);
+  pass_checks(router);
+  router.avoid(0);
+  EXPECT_EQ(router.pick_node(5, 0), 1u);
+  ASSERT_TRUE(router.update_slots(array({range(0, 16383, "a", 1)})));
+  for (int attempts = 0; attempts < 3; ++attempts) {
+    EXPECT_EQ(router.pick_node(5, attempts), 1u);
+    EXPECT_EQ(router.pick_node(-1, attempts), 1u);
+    router.fail_over_from(1);
   }
+  router.avoid(1);
+  EXPECT_EQ(router.pick_node(5, 0), 0u);
+  router.restore(1);
+  EXPECT_EQ(router.pick_node(5, 0), 1u);
 }
 
 TEST(wire_router, the_calls_for_an_avoided_leader_all_go_to_one_node) {
   Router router(kSeeds);
   ASSERT_TRUE(router.update_slots(array({range(0, 16383, "c", 3)})));
+  pass_checks(router);
   router.avoid(2);
   for (int calls = 0; calls < 3; ++calls) {
     EXPECT_EQ(router.pick_node(5, 0), 0u);

@@ -200,6 +200,7 @@ struct HttpClient::State {
     next_backoff = kInitialRetryBackoff;
     was_wait_interrupted = false;
     leave_avoided_node();
+    move_to_leader();
   }
 
   SendOutcome attempt(const HttpRequest& request, Duration timeout) {
@@ -234,6 +235,7 @@ struct HttpClient::State {
       connection.reset();
     }
     record_cluster_id(outcome);
+    record_leader(outcome);
     if (outcome.progress != SendProgress::kAnswered && !is_cancelled(request)) {
       avoided_nodes().add(node);
     } else if (outcome.progress == SendProgress::kAnswered && outcome.response.status < 400) {
@@ -262,6 +264,34 @@ struct HttpClient::State {
     cluster_pin().record(options, node, outcome.response.header(kClusterIdHeader).value_or(""));
   }
 
+  void record_leader(const SendOutcome& outcome) {
+    if (options.discovery == nullptr || outcome.progress != SendProgress::kAnswered) {
+      return;
+    }
+    if (outcome.response.status < 400) {
+      options.discovery->leader_tracker.record(options, outcome.response);
+    } else if (outcome.response.status >= 500) {
+      options.discovery->leader_tracker.forget(node);
+    }
+  }
+
+  void move_to_leader() {
+    if (options.discovery == nullptr) {
+      return;
+    }
+    if (std::string leader = options.discovery->leader_tracker.address(); !leader.empty()) {
+      node = std::move(leader);
+    }
+  }
+
+  // Returns true if a configured node other than the current one could take the call.
+  [[nodiscard]] bool has_alternatives() const {
+    return options.nodes.size() > 1 || node != options.nodes.front();
+  }
+  [[nodiscard]] bool has_usable_node() {
+    return !avoided_nodes().contains(options.nodes[nodes_by_preference().front()]);
+  }
+
   void begin_health_checks(const HealthCheckPolicy& policy, Instant deadline) {
     check_policy = policy;
     attempt_deadline = deadline;
@@ -273,8 +303,7 @@ struct HttpClient::State {
 
   // Returns false if the attempt should leave its node; see HealthCheckPolicy.
   bool should_keep_waiting() {
-    const bool has_alternatives = options.nodes.size() > 1;
-    if (now() < check_at || !(has_alternatives || check_policy.is_long_running)) {
+    if (now() < check_at || !(has_alternatives() || check_policy.is_long_running)) {
       return true;
     }
     if (now() + kHealthCheckTimeout > attempt_deadline) {
@@ -288,7 +317,7 @@ struct HttpClient::State {
     failed_checks = has_failed ? failed_checks + 1 : 0;
     silent_checks = health == NodeHealth::kSilent ? silent_checks + 1 : 0;
     replacement.reset();
-    if (has_alternatives && failed_checks >= check_policy.failures_max) {
+    if (has_alternatives() && failed_checks >= check_policy.failures_max) {
       find_replacement(static_cast<size_t>(failed_checks - check_policy.failures_max));
     } else if (!has_failed && check_policy.is_long_running) {
       discover_nodes();  // the call may wait for long, so keep the list of nodes current
@@ -353,11 +382,8 @@ struct HttpClient::State {
 
   // The node may have failed in an earlier call, or for another client of this program.
   void leave_avoided_node() {
-    if (options.nodes.size() > 1 && avoided_nodes().contains(node)) {
-      const size_t index = nodes_by_preference().front();
-      if (!avoided_nodes().contains(options.nodes[index])) {
-        use_node(index);
-      }
+    if (avoided_nodes().contains(node) && has_usable_node()) {
+      use_node(nodes_by_preference().front());
     }
   }
 
@@ -374,13 +400,6 @@ struct HttpClient::State {
     }
   }
 
-  // Returns true if the client may connect to addresses that it learned from the cluster. In the
-  // client's network, such an address may belong to an unrelated server. So a client with a
-  // password or token uses these addresses only with TLS, which authenticates the server.
-  [[nodiscard]] bool may_use_discovered_nodes() const {
-    return options.tls || (options.token.empty() && options.user.empty());
-  }
-
   void discover_nodes() {
     if (options.discovery != nullptr) {
       options.discovery->refresh(options, node);
@@ -392,7 +411,7 @@ struct HttpClient::State {
       unresponsive_nodes = response == nullptr ? unresponsive_nodes + 1 : 0;
     }
     const auto hint = response != nullptr ? response->header("Quorate-Leader") : std::nullopt;
-    if (hint && !hint->empty() && *hint != node && may_use_discovered_nodes() &&
+    if (hint && !hint->empty() && *hint != node && may_use_discovered_nodes(options) &&
         !avoided_nodes().contains(std::string(*hint))) {
       node = std::string(*hint);
       return;
@@ -402,7 +421,7 @@ struct HttpClient::State {
     }
     use_node(nodes_by_preference().front());
     if (options.discovery != nullptr && unresponsive_nodes >= options.nodes.size() &&
-        may_use_discovered_nodes()) {
+        may_use_discovered_nodes(options)) {
       const std::string discovered_node = options.discovery->probe_next_node(options);
       if (!discovered_node.empty()) {
         node = discovered_node;
@@ -516,7 +535,7 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
                   (retry == RetrySafety::kWithIdempotencyKey && request.idempotent);
     } else {
       maybe_applied |= outcome.progress == SendProgress::kSent && !is_read_only_request(request);
-      if (outcome.permanent_error != Code::kOk) {
+      if (outcome.permanent_error != Code::kOk && !state_->has_usable_node()) {
         return final_error(maybe_applied, failure_of(outcome, target_node));
       }
       // An earlier error from a node is more informative than this connection error.

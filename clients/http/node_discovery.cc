@@ -15,6 +15,7 @@ namespace {
 
 constexpr std::chrono::minutes kDiscoveryInterval(1);
 constexpr std::chrono::seconds kDiscoveryRetryPause(1);
+constexpr std::chrono::seconds kLeaderSearchInterval(10);
 // The timeout for fetching the list of nodes. It is short because the caller's own request has to
 // wait for the fetch.
 constexpr Duration kStatusTimeout = Duration::seconds(1);
@@ -44,10 +45,16 @@ std::vector<std::string> addresses_in(const boost::json::value& status, std::str
   return addresses;
 }
 
-ClusterNodes fetch_nodes(const Options& options, const std::string& node) {
-  const SendOutcome outcome = make_connection(options, node)
-                                  ->attempt({.target = "/cluster/status"},
-                                            std::min(kStatusTimeout, options.attempt_timeout));
+SendOutcome ask_node(const Options& options, const std::string& node, const HttpRequest& request,
+                     const std::stop_token& stop) {
+  const std::unique_ptr<Connection> connection = make_connection(options, node);
+  connection->set_keep_waiting([&stop] { return !stop.stop_requested(); });
+  return connection->attempt(request, std::min(kStatusTimeout, options.attempt_timeout));
+}
+
+ClusterNodes fetch_nodes(const Options& options, const std::string& node,
+                         const std::stop_token& stop = {}) {
+  const SendOutcome outcome = ask_node(options, node, {.target = "/cluster/status"}, stop);
   boost::system::error_code error;
   const boost::json::value body = boost::json::parse(outcome.response.body, error);
   const boost::json::value* const cluster = error ? nullptr : body.find_pointer("/cluster", error);
@@ -55,6 +62,23 @@ ClusterNodes fetch_nodes(const Options& options, const std::string& node) {
     return {{}, {}, outcome.progress != SendProgress::kAnswered || outcome.response.status >= 500};
   }
   return {std::string(cluster->get_string()), addresses_in(body, "/http")};
+}
+
+// Returns the addresses at which a leader may be. If no configured address is that of a node, they
+// belong to a load balancer, which the client must not bypass.
+std::vector<std::string> leader_candidates(const Options& options, const std::string& asked_node,
+                                           const std::stop_token& stop) {
+  std::vector<std::string> candidates = options.nodes;
+  if (may_use_discovered_nodes(options)) {
+    std::vector<std::string> advertised = fetch_nodes(options, asked_node, stop).addresses;
+    const auto is_configured = [&options](const std::string& address) {
+      return std::ranges::contains(options.nodes, address);
+    };
+    if (std::erase_if(advertised, is_configured) != 0) {
+      candidates.append_range(advertised);
+    }
+  }
+  return candidates;
 }
 
 }  // namespace
@@ -76,6 +100,62 @@ void ClusterIdPin::record(const Options& options, const std::string& node,
   if (cluster_id_.empty() || 2 * agreeing_nodes > options.nodes.size()) {
     cluster_id_ = cluster;
   }
+}
+
+void LeaderTracker::record(const Options& options, const HttpResponse& response) {
+  const std::string leader(response.header("Quorate-Node").value_or(""));
+  if (!is_enabled_ || leader.empty()) {
+    return;
+  }
+  const std::lock_guard lock(mutex_);
+  leader_ = leader;
+  const auto known = addresses_.find(leader);
+  if ((known != addresses_.end() && !avoided_nodes_.contains(known->second)) ||
+      Clock::now() < search_at_) {
+    return;
+  }
+  search_at_ = Clock::time_point::max();  // until this search has ended
+  Options search_options = options;
+  search_options.discovery = nullptr;  // the thread must not own the object that joins it
+  search_ = std::jthread(
+      [this, search_options, leader, node = response.node](const std::stop_token& stop) {
+        search(stop, search_options, node, leader);
+      });
+}
+
+void LeaderTracker::search(const std::stop_token& stop, const Options& options,
+                           const std::string& asked_node, const std::string& leader) {
+  const HttpRequest request = {.target = "/healthz",
+                               .headers = {{"Quorate-Cluster", cluster_pin_.expected_id()}}};
+  const std::vector<std::string> candidates = leader_candidates(options, asked_node, stop);
+  const auto found = std::ranges::find_if(candidates, [&](const std::string& address) {
+    return !stop.stop_requested() &&
+           ask_node(options, address, request, stop).response.header("Quorate-Node") == leader;
+  });
+  const std::lock_guard lock(mutex_);
+  search_at_ = Clock::now() + kLeaderSearchInterval;
+  if (found != candidates.end()) {
+    search_at_ = Clock::now() + kDiscoveryRetryPause;
+    addresses_[leader] = *found;
+    avoided_nodes_.remove(*found);
+  }
+}
+
+void LeaderTracker::forget(const std::string& address) {
+  const std::lock_guard lock(mutex_);
+  if (const auto known = addresses_.find(leader_);
+      known != addresses_.end() && known->second == address) {
+    leader_.clear();
+  }
+}
+
+std::string LeaderTracker::address() {
+  const std::lock_guard lock(mutex_);
+  const auto known = addresses_.find(leader_);
+  if (known == addresses_.end() || avoided_nodes_.contains(known->second)) {
+    return {};
+  }
+  return known->second;
 }
 
 void NodeDiscovery::refresh(const Options& options, const std::string& node) {

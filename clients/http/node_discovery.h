@@ -5,11 +5,14 @@
 // Clients created from copies of one Options share this object. It is thread-safe.
 #pragma once
 
+#include <atomic>
 #include <chrono>
 #include <map>
 #include <mutex>
+#include <stop_token>
 #include <string>
 #include <string_view>
+#include <thread>
 #include <vector>
 
 #include "clients/http/avoided_nodes.h"
@@ -36,10 +39,53 @@ class ClusterIdPin {
   std::map<std::string, std::string> seen_cluster_ids_;
 };
 
+// Finds the address of the leader that executes the calls of a program, from the header
+// Quorate-Node of its responses. An address is used only after that node has responded there. The
+// search runs in the background, so that an unreachable address delays no call.
+class LeaderTracker {
+ public:
+  LeaderTracker(ClusterIdPin& cluster_pin, AvoidedNodes& avoided_nodes)
+      : cluster_pin_(cluster_pin), avoided_nodes_(avoided_nodes) {}
+
+  // The tracker is off by default, because it suits only a program whose calls go to one group.
+  void enable() { is_enabled_ = true; }
+  // Records a successful response.
+  void record(const Options& options, const HttpResponse& response);
+  // Records an error from `address`, which may have lost its leadership.
+  void forget(const std::string& address);
+
+  // Returns the leader's address. It is empty if that is unknown or avoided.
+  [[nodiscard]] std::string address();
+
+ private:
+  using Clock = std::chrono::steady_clock;
+
+  void search(const std::stop_token& stop, const Options& options, const std::string& asked_node,
+              const std::string& leader);
+
+  ClusterIdPin& cluster_pin_;
+  AvoidedNodes& avoided_nodes_;
+  std::atomic<bool> is_enabled_ = false;
+  std::mutex mutex_;    // guards the members below; never held during a request
+  std::string leader_;  // the id of the node that has executed the last call
+  std::map<std::string, std::string> addresses_;  // by node id
+  // A command that ends within a second gains nothing from a search.
+  Clock::time_point search_at_ = Clock::now() + std::chrono::seconds(1);
+  std::jthread search_;  // declared last, because it uses the other members
+};
+
+// Returns true if a client may connect to addresses that it learned from the cluster. In the
+// client's network, such an address may belong to an unrelated server. So a client with a password
+// or token uses these addresses only with TLS, which authenticates the server.
+[[nodiscard]] inline bool may_use_discovered_nodes(const Options& options) {
+  return options.tls || (options.token.empty() && options.user.empty());
+}
+
 class NodeDiscovery {
  public:
   ClusterIdPin cluster_pin;
   AvoidedNodes avoided_nodes;
+  LeaderTracker leader_tracker{cluster_pin, avoided_nodes};
 
   // Asks `node`, which has just responded, for the addresses of all nodes, as a fallback in case
   // the configured nodes fail. This happens once a minute, and a second after a request that got no

@@ -22,6 +22,11 @@ class FakeNode {
  public:
   ~FakeNode() { stop(); }
 
+  // `node` is the value of the header Quorate-Node, except for /healthz, where that is `self`.
+  void name_nodes(std::string self, std::string node) {
+    self_ = std::move(self);
+    node_ = std::move(node);
+  }
   void serve(const std::string& body) {
     thread_ = std::thread([this, body] {
       for (int one = accept(listener_.socket, nullptr, nullptr); one >= 0;
@@ -59,8 +64,9 @@ class FakeNode {
       heads_ += head;
     }
     const std::string response =
-        "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: " + std::to_string(body.size()) +
-        "\r\n\r\n" + body;
+        "HTTP/1.1 200 OK\r\nQuorate-Node: " + (head.contains("/healthz") ? self_ : node_) +
+        "\r\nConnection: close\r\nContent-Length: " + std::to_string(body.size()) + "\r\n\r\n" +
+        body;
     (void)send(connection, response.data(), response.size(), MSG_NOSIGNAL);
   }
 
@@ -68,6 +74,8 @@ class FakeNode {
   std::thread thread_;
   mutable std::mutex mutex_;
   std::string heads_;
+  std::string self_;
+  std::string node_;
 };
 
 // The configured node advertises a second node and then stops. Returns the requests that the second
@@ -100,6 +108,33 @@ TEST(other_nodes, get_no_password_or_token_unless_a_certificate_proves_who_they_
   constexpr Duration kTimeout = Duration::seconds(1);
   EXPECT_EQ(sent_to_the_other({.timeout = kTimeout, .token = "secret"}), "");
   EXPECT_EQ(sent_to_the_other({.timeout = kTimeout, .user = "ann", .password = "secret"}), "");
+}
+
+TEST(leader_tracker, calls_move_to_the_leader_and_never_to_a_silent_address) {
+  const testing::LoopbackListener silent;
+  FakeNode given;
+  FakeNode leader;
+  const std::string status = R"({"cluster":"7","nodes":[{"http":")" + given.address() +
+                             R"("},{"http":")" + silent.address + R"("},{"http":")" +
+                             leader.address() + R"("}]})";
+  given.name_nodes("1", "3");
+  leader.name_nodes("3", "3");
+  given.serve(status);
+  leader.serve(status);
+  const Options options = {.nodes = {given.address()},
+                           .timeout = Duration::seconds(3'600),
+                           .attempt_timeout = Duration::seconds(3'600),
+                           .discovery = std::make_shared<NodeDiscovery>()};
+  options.discovery->leader_tracker.enable();
+  HttpClient client(options);
+  std::string node;
+  for (int tries = 0; tries < 12'000 && node != leader.address(); ++tries) {
+    node = client.call({.method = "PUT", .target = "/v1/runs/a"}).value().node;
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  }
+  EXPECT_EQ(node, leader.address());
+  leader.stop();
+  EXPECT_EQ(client.call({.target = "/v1/runs", .idempotent = true}).value().node, given.address());
 }
 
 // The timeouts are so long that only a health check can move the call.

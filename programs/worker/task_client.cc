@@ -7,6 +7,7 @@
 #include "base/format.h"
 #include "base/parse.h"
 #include "base/text.h"
+#include "clients/http/node_discovery.h"
 #include "programs/worker/payload.h"
 #include "programs/worker/result_text.h"
 #include "service/task/verbs.h"
@@ -215,7 +216,12 @@ TaskUpdate to_task_update(const verbs::TaskView& task) {
 TaskClient::TaskClient(const client::Options& options, std::function<bool()> should_abort)
     : options_(options),
       client_(with_timeouts(options, kAttemptTimeout)),
-      should_abort_(std::move(should_abort)) {}
+      should_abort_(std::move(should_abort)) {
+  // A program works with one pool, whose tasks are all in one group.
+  if (options.discovery != nullptr) {
+    options.discovery->leader_tracker.enable();
+  }
+}
 
 // Sends a request to the task service. By default, the request may be retried, because the service
 // detects duplicates. The requests LeaseTasks and Register are not idempotent, so their callers

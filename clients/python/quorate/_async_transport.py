@@ -111,14 +111,13 @@ class Transport:
     """Any number of tasks may share it. Each call has exclusive use of one connection."""
 
     def __init__(self, settings: Settings) -> None:
-        self._settings, self._route = settings, Route(settings.nodes)
-        self._idle: list[Connection] = []
+        self._settings, self._route = settings, Route(settings.nodes, settings.may_discover)
+        self._idle: list[Connection] = []  # oldest first
         self._streams: set[Connection] = set()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._slots = asyncio.Semaphore(_CONNECTIONS_MAX)
         self._closed = False
         self.close_count = 0
-        self.follows_leader = False  # for a client whose writes all go to one group
         self._background: set[asyncio.Task[object]] = set()
         _TRANSPORTS.add(self)
 
@@ -167,23 +166,26 @@ class Transport:
                 self._idle.pop().close()
 
     async def _send[T](self, call: Call[T], retry: Retry) -> T:
+        node = self._route.node_for(call.home)
         while True:
-            node = self._route.node
             try:
                 response = await self._attempt(node, call, retry.begin_attempt())
+            except ConnectionLost as lost:
+                self._close_idle_connections_to(node)
+                pause = retry.failed(node, lost)
+            except Unauthenticated as error:
+                retry.rejected_certificate(node, error)
+                pause = 0
+            else:
                 self._route.learn(node, response.header("quorate-cluster"))
                 if is_success(call, response):
                     self._route.restore(node)
-                    if self.follows_leader and not call.reads:
-                        self._note_leader(response.header("quorate-node"))
+                    self._note_leader(call, response)
                     return call.parse(response)
                 pause = retry.failed(node, response)
-            except ConnectionLost as lost:
-                pause = retry.failed(node, lost)
-            except Unauthenticated as error:  # also from a certificate that is not trusted
-                raise retry.final_error(error) from None
             self._check_avoided_nodes()
             await asyncio.sleep(pause)
+            node = self._route.node
 
     async def watch[T](self, watch: Watch[T]) -> AsyncGenerator[T]:
         """Yields the events of a watch until close(). If its connection breaks, it continues at
@@ -242,12 +244,17 @@ class Transport:
 
     def _idle_connection(self, node: Node) -> Connection | None:
         self._use_running_loop()
-        while self._idle:
-            connection = self._idle.pop()
-            if connection.is_clean and connection.node == node:
-                return connection
-            connection.close()
+        for at in reversed(range(len(self._idle))):
+            if self._idle[at].node == node:
+                connection = self._idle.pop(at)
+                if connection.is_clean:
+                    return connection
+                connection.close()
         return None
+
+    def _close_idle_connections_to(self, node: Node) -> None:
+        while (connection := self._idle_connection(node)) is not None:
+            connection.close()
 
     async def _connect(self, node: Node, timeout: float) -> Connection:
         making = asyncio.get_running_loop().create_connection(
@@ -283,8 +290,10 @@ class Transport:
         except OSError as error:
             raise ConnectionLost(True, error) from error
         finally:
-            if is_clean and not self._closed and len(self._idle) < _CONNECTIONS_MAX:
+            if is_clean and not self._closed:
                 self._idle.append(connection)
+                if len(self._idle) > _CONNECTIONS_MAX:
+                    self._idle.pop(0).close()
             else:
                 connection.close()
 
@@ -336,17 +345,22 @@ class Transport:
         self._background.add(task)
         task.add_done_callback(self._background.discard)
 
-    def _note_leader(self, leader: str | None) -> None:
+    def _note_leader(self, call: Call[Any], response: Response) -> None:
         """The search runs in the background, so that an unresponsive node delays no call."""
-        if leader is not None and not self._closed and self._route.note_leader(leader):
-            self._start_in_background(self._find_leader(leader))
+        group, leader = response.header("quorate-group"), response.header("quorate-node")
+        if not self._closed and self._route.note_leader(call.home, group, leader):
+            self._check_avoided_nodes()
+            self._start_in_background(self._identify_nodes())
 
-    async def _find_leader(self, leader: str) -> None:
-        for node in self._settings.nodes:
-            response = await self._probe(node, _health.identity_query_of(self._route))
-            if response is not None and response.header("quorate-node") == leader:
-                self._route.follow(node, leader)
-                return
+    async def _identify_nodes(self) -> None:
+        nodes = self._settings.nodes
+        if self._settings.may_discover:
+            status = await self._probe(self._route.node, _health.status_query_of(self._route))
+            nodes = [*nodes, *_health.discovered_nodes(status)]
+        for node in dict.fromkeys(nodes):
+            identity = await self._probe(node, _health.identity_query_of(self._route))
+            if node_id := _health.id_of(identity):
+                self._route.identify(node, node_id)
 
 
 _TRANSPORTS: weakref.WeakSet[Transport] = weakref.WeakSet()

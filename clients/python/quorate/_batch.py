@@ -44,7 +44,7 @@ class Batch[T]:
                 first.body,
                 first.headers,
                 parse=lambda response: [first.parse(response)],
-            )
+            ).at(first.home)
         call = merge(self.parts)
         call.may_split = True
         return call

@@ -8,7 +8,7 @@ import random
 import ssl
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, Protocol, TypedDict
+from typing import Any, Protocol, Self, TypedDict
 
 from ._errors import (
     Error,
@@ -21,8 +21,9 @@ from ._errors import (
     error_of,
 )
 from ._http import Reader, Response, request
+from ._leaders import Home
 from ._nodes import Node, Nodes, Route, parse_nodes
-from ._types import Duration, positive_seconds
+from ._types import Duration, flag, positive_seconds
 
 # A node rejects a larger request and closes the connection while the client is still sending. That
 # would look like a lost connection, so the client rejects such a request itself.
@@ -48,6 +49,7 @@ class ConnectionOptions(TypedDict, total=False):
 
     timeout: Duration  # for a call, including all retries (10 s)
     attempt_timeout: Duration  # for one attempt (5 s)
+    discover: bool  # send calls also to leaders that are not in `nodes` (False)
     token: str
     user: str
     password: str
@@ -66,6 +68,7 @@ class Call[T]:
         "body",
         "headers",
         "parse",
+        "home",
         "is_sent_once",
         "may_wait",
         "is_probe",
@@ -96,6 +99,7 @@ class Call[T]:
             )
         self.method, self.path, self.body, self.parse = method, path, body, parse
         self.headers = {} if headers is None else headers
+        self.home: Home | None = None  # selects the leader; None if any node serves the call
         self.is_sent_once = False  # never retried by the transport
         self.may_wait = False  # it waits for an event, such as a free lock
         self.is_probe = False  # a health check, which causes no further ones
@@ -104,6 +108,10 @@ class Call[T]:
         self.age = 0.0  # seconds since an earlier call with the same key was sent
         self.may_split = False  # a batch that no attempt has executed; see BatchRefused
         self.may_have_executed = False  # an earlier attempt may have taken effect
+
+    def at(self, home: Home | None) -> Self:
+        self.home = home
+        return self
 
     def note_loss(self, lost: ConnectionLost) -> None:
         self.may_have_executed |= lost.sent and not self.reads
@@ -145,6 +153,7 @@ class Settings:
         self.attempt_timeout = positive_seconds(
             options.get("attempt_timeout", 5.0), "attempt_timeout"
         )
+        self.may_discover = flag(options.get("discover", False), "discover")
         self.tls: ssl.SSLContext | None = None
         if secure:
             self.tls = ssl.create_default_context(cafile=authority)
@@ -248,6 +257,13 @@ class Retry:
             age = int((self._call.age + time.monotonic() + pause - self._begun) * 1000)
             self._call.headers["Idempotency-Age"] = str(age)
         return pause
+
+    def rejected_certificate(self, node: Node, error: Unauthenticated) -> None:
+        """Raises the error, unless another node may have a certificate that the client trusts."""
+        self._route.avoid(node)
+        self._route.leave(node)
+        if not self._route.has_usable_alternative(node):
+            raise self.final_error(error) from None
 
     def final_error(self, error: Error) -> Error:
         """Returns the error to raise after an attempt that must not be retried."""

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from ._calls import Call
 from ._http import Response
-from ._nodes import Node, Route
+from ._nodes import Node, Route, advertised_nodes
 
 CHECK_TIMEOUT = 1.0  # seconds
 # The connect timeout, including TLS, while there is another node to try.
@@ -43,6 +43,21 @@ def check_of(route: Route) -> Call[Any]:
 def identity_query_of(route: Route) -> Call[Any]:
     """Returns the request whose response names the node, in the header Quorate-Node."""
     return Call("GET", "/healthz", headers={"Quorate-Cluster": route.cluster}, parse=Response.json)
+
+
+def status_query_of(route: Route) -> Call[Any]:
+    """Returns the request whose response has the addresses of all nodes."""
+    headers = {"Quorate-Cluster": route.cluster}
+    return Call("GET", "/cluster/status", headers=headers, parse=Response.json)
+
+
+def discovered_nodes(status: Response | None) -> list[Node]:
+    return advertised_nodes(status.json()) if status is not None and status.status == 200 else []
+
+
+def id_of(identity: Response | None) -> str | None:
+    """A node of another cluster has no id, because it rejects the request."""
+    return identity.header("quorate-node") if identity is not None and is_ready(identity) else None
 
 
 def is_ready(response: Response | None) -> bool:

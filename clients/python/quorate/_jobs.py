@@ -43,6 +43,7 @@ class SubmittedJob(Connected):
     ) -> None:
         super().__init__(nodes, options)
         self.name, self._pool = name, not_empty(pool, "pool").decode()
+        self._keys = self._keys.of_object(pool)
         self._path = "/v1/jobs/" + segment(name, "the name of a job")
 
     def submit(

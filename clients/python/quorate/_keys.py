@@ -1,16 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """The requests and response parsers for keys. The blocking and asyncio clients share them."""
 
+import copy
 import json
 import os
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypedDict, cast, get_args
-from urllib.parse import urlencode
+from urllib.parse import unquote_to_bytes, urlencode
 
 from ._calls import Call, ConnectionOptions
 from ._errors import PreconditionFailed
 from ._http import Response
 from ._info import IndexInfo, KeyStats, decode, decode_list
+from ._leaders import Home, home_of
 from ._txn import Compare, Op, TxnResult, txn_body, txn_result
 from ._types import (
     Change,
@@ -82,6 +84,15 @@ class Keys:
             self._reads["consistency"] = consistency
         if bound is not None:
             self._reads["bound"] = duration(bound)
+        self._keyspace = to_bytes(keyspace or "default")
+        self._reads_at_leader = consistency in (None, "linearizable")
+        self._object_home: Home | None = None
+
+    def of_object(self, name: Text) -> Keys:
+        """Returns a copy whose calls go to the leader of a queue or a pool."""
+        keys = copy.copy(self)
+        keys._object_home = home_of(to_bytes(name))
+        return keys
 
     # ---- one key --------------------------------------------------------------------------------
 
@@ -258,9 +269,8 @@ class Keys:
         query: Query | None = None,
         body: bytes | None = None,
     ) -> Call[T]:
-        return Call(
-            method, _with(self._writes, path, query or {}), body, idempotency_header(), parse=parse
-        )
+        target = _with(self._writes, path, query or {})
+        return Call(method, target, body, idempotency_header(), parse=parse).at(self._home_of(path))
 
     def read[T](
         self,
@@ -274,7 +284,7 @@ class Keys:
         level: Query = {"consistency": "linearizable"} if path.startswith("/v1/kv") else {}
         call = Call(method, _with({**level, **self._reads}, path, query or {}), body, parse=parse)
         call.reads = True
-        return call
+        return call.at(self._home_of(path) if self._reads_at_leader else None)
 
     def write_json[T](
         self,
@@ -283,12 +293,20 @@ class Keys:
         parse: Callable[[Response], T],
         query: Query | None = None,
     ) -> Call[T]:
-        return self.write("POST", "/v1/kv:" + verb, parse, query, json.dumps(body).encode())
+        call = self.write("POST", "/v1/kv:" + verb, parse, query, json.dumps(body).encode())
+        return call.at(home_of(first_key(body), self._keyspace))
 
     def read_json[T](
         self, verb: str, body: Mapping[str, Any], parse: Callable[[Response], T]
     ) -> Call[T]:
-        return self.read("POST", "/v1/kv:" + verb, parse, json.dumps(body).encode())
+        call = self.read("POST", "/v1/kv:" + verb, parse, json.dumps(body).encode())
+        return call.at(home_of(first_key(body), self._keyspace) if self._reads_at_leader else None)
+
+    def _home_of(self, path: str) -> Home | None:
+        if not path.startswith("/v1/kv"):
+            return self._object_home
+        key = path.split("/")[3] if path.startswith("/v1/kv/") else ""
+        return home_of(unquote_to_bytes(key), self._keyspace)
 
     def _items(self, verb: str, body: Mapping[str, Any]) -> Pages[Item]:
         return Pages(lambda more, parse: self.read_json(verb, {**body, **more}, parse), _item_page)
@@ -308,6 +326,10 @@ class Pages[T]:
 
     def next_call(self) -> Call[list[T]] | None:
         return None if self._next is None else self._get(self._next, self._take)
+
+    def at(self, home: Home) -> Pages[T]:
+        """Returns the same pages, which are read from the leader of `home`."""
+        return Pages(lambda more, parse: self._get(more, parse).at(home), self._read)
 
     def _take(self, response: Response) -> list[T]:
         rows, self._next = self._read(response)
@@ -347,6 +369,15 @@ class KeyWatch:
 def idempotency_header() -> dict[str, str]:
     """Returns headers with a new idempotency key."""
     return {"Idempotency-Key": os.urandom(16).hex()}
+
+
+def first_key(body: Mapping[str, Any]) -> bytes:
+    """Returns the key that decides where a request goes. All keys of a transaction or a batch are
+    usually in one partition."""
+    for field in ("keys", "items", "compare", "then", "else"):
+        if body.get(field):
+            return first_key(body[field][0])
+    return get_bytes(body, "key") or get_bytes(body, "name") or get_bytes(body, "prefix") or b""
 
 
 def _string(item: Item) -> Item:

@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 from ._calls import Call
 from ._info import LockEvent, LockInfo, LockState, decode
 from ._keys import Pages, Query, idempotency_header, json_of
+from ._leaders import home_of
 from ._listings import pages_by_name
 from ._types import (
     Duration,
@@ -90,23 +91,26 @@ class LockDomain:
     def __init__(self, number: int) -> None:
         self.number = integer(number, "domain")
         self._query: Query = {"domain": number} if number else {}
+        self._home = home_of(b"%d" % self.number)
 
     def read(self, path: str, query: Query | None = None) -> Call[Any]:
-        return Call("GET", self._url(path, query), parse=json_of)
+        return Call("GET", self._url(path, query), parse=json_of).at(self._home)
 
     def write(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Call[Any]:
         data = b"" if body is None else json.dumps(body).encode()
-        return Call(method, self._url(path), data, idempotency_header(), parse=json_of)
+        call = Call(method, self._url(path), data, idempotency_header(), parse=json_of)
+        return call.at(self._home)
 
     def info(self, name: Text) -> Call[LockInfo]:
         return Call(
             "GET",
             self._url(lock_path(name)),
             parse=lambda response: decode(LockInfo, response.json()),
-        )
+        ).at(self._home)
 
     def locks(self, prefix: Text | None) -> Pages[LockState]:
-        return pages_by_name("/v1/locks", self._query | prefix_query(prefix), LockState, "locks")
+        query = self._query | prefix_query(prefix)
+        return pages_by_name("/v1/locks", query, LockState, "locks").at(self._home)
 
     def break_lock(self, name: Text, owner: str | None) -> Call[Any]:
         body = {} if owner is None else put_bytes({}, "owner", not_empty(owner, "owner"))

@@ -117,7 +117,7 @@ class Messages:
     """The calls on one queue."""
 
     def __init__(self, name: Text, keys: Keys) -> None:
-        self._keys = keys
+        self._keys = keys.of_object(name)
         self._path = "/v1/queues/" + segment(name, "the name of a queue")
 
     def produce(

@@ -6,15 +6,17 @@ import os
 import re
 import time
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+from ._leaders import Home, Leaders
 
 # None stands for the variable QUORATE_NODES or, if that is not set, for 127.0.0.1:8001.
 type Nodes = str | Iterable[str] | None
 
 _ADDRESS = re.compile(r"(?:(https?)://)?(\[[0-9A-Fa-f:.%\w]+\]|[\w.-]+):([0-9]{1,5})/?", re.ASCII)
-# A client looks for the leader after this many consecutive writes that one node has executed, and
-# at most once in this many seconds.
-_LEADER_STREAK = 8
+# A client looks for the address of a leader after this many calls that could not go to theirs, and
+# at most once in this many seconds. A short script thus opens no further connection.
+_MISSES_BEFORE_SEARCH = 8
 _SEARCH_INTERVAL = 10.0
 _AVOIDED_CHECK_INTERVAL = 2.0  # seconds
 
@@ -54,45 +56,64 @@ def parse_nodes(given: Nodes, tls: bool, tls_by_default: bool = False) -> tuple[
     return [node for _, node in parsed], tls or ("https" in schemes if schemes else tls_by_default)
 
 
-class Route:
-    """The node that calls currently go to. All threads of a client share it, and the first to see a
-    failure moves all of them to the next node; a race at worst skips a node. A node that has not
-    responded is avoided until it does. Only configured nodes are used, so no response can redirect
-    a password elsewhere."""
+def advertised_nodes(status: Any) -> list[Node]:
+    """Returns the HTTP addresses in a response to GET /cluster/status."""
+    texts = [row["http"] for row in status["nodes"] if row["alive"]]
+    return [_parse(text)[1] for text in texts if _ADDRESS.fullmatch(text)]
 
-    def __init__(self, nodes: list[Node]) -> None:
+
+class Route:
+    """Chooses the node for each attempt; all threads of a client share it.
+
+    A call goes to its leader once that node has identified itself at an address. All other calls,
+    and all retries, go to `node`. The first thread to see a failure there moves all of them to the
+    next configured node; a race at worst skips one. A node that has not responded is avoided until
+    it does. Without `may_discover`, no response can direct a password to another address."""
+
+    def __init__(self, nodes: list[Node], may_discover: bool = False) -> None:
         self._nodes, self._position = nodes, 0
         self.node = nodes[0]
         self.cluster = "any"  # the cluster id sent with requests; other clusters reject them
         self._cluster_ids: dict[Node, str] = {}
-        self._node_id: str | None = None  # the id of `node`, once a search has found it
-        self._leader: str | None = None
-        self._streak, self._searched = 0, -math.inf
+        self._has_choice = may_discover or len(nodes) > 1
+        self._leaders = Leaders()
+        self._addresses: dict[str, Node] = {}  # by node id
+        self._misses, self._searched = 0, -math.inf
         self._avoided: dict[Node, float] = {}  # with the time of the next health check
 
-    def note_leader(self, leader: str) -> bool:
-        """Records the id of the node that has executed a write. Returns True if the caller should
-        now search the configured nodes for it, and pass the result to follow()."""
-        self._streak = self._streak + 1 if leader == self._leader else 1
-        self._leader = leader
-        if (
-            leader == self._node_id
-            or self._streak < _LEADER_STREAK
-            or len(self._nodes) == 1
-            or time.monotonic() < self._searched + _SEARCH_INTERVAL
-        ):
+    def node_for(self, home: Home | None) -> Node:
+        """Returns the node for the first attempt of a call."""
+        leader = None if home is None else self._leaders.of(home)
+        return self._address_of(leader) or self.node
+
+    def note_leader(self, home: Home | None, group: str | None, leader: str | None) -> bool:
+        """Records the group and the node that have executed a call. Returns True if the caller
+        should now ask the nodes for their ids, and pass them to identify()."""
+        if home is None or group is None or leader is None or not self._has_choice:
             return False
-        self._searched = time.monotonic()
+        if leader == "0":  # no single node has executed it
+            return False
+        self._leaders.record(home, group, leader)
+        if self._address_of(leader) is not None:
+            return False
+        self._misses += 1
+        now = time.monotonic()
+        if self._misses < _MISSES_BEFORE_SEARCH or now < self._searched + _SEARCH_INTERVAL:
+            return False
+        self._misses, self._searched = 0, now
         return True
 
-    def follow(self, node: Node, node_id: str) -> None:
-        self.restore(node)
-        self._position, self.node, self._node_id = self._nodes.index(node), node, node_id
+    def identify(self, node: Node, node_id: str) -> None:
+        self._addresses[node_id] = node
+
+    def _address_of(self, node_id: str | None) -> Node | None:
+        node = self._addresses.get(node_id or "")
+        return None if node in self._avoided else node
 
     def learn(self, node: Node, cluster: str | None) -> None:
         """Pins the cluster id from the first response. If a majority of the nodes later report
         another id, that cluster has replaced the first one, for example after a restore."""
-        if not cluster or self._cluster_ids.get(node) == cluster:
+        if not cluster or self._cluster_ids.get(node) == cluster or node not in self._nodes:
             return
         self._cluster_ids[node] = cluster
         if self.cluster == "any" or 2 * list(self._cluster_ids.values()).count(cluster) > len(
@@ -101,11 +122,13 @@ class Route:
             self.cluster = cluster
 
     def leave(self, node: Node) -> None:
-        """Moves to the next node, unless another thread has already left `node`."""
-        if self.node != node:
-            return
-        self._position = self._positions_by_preference()[0]
-        self.node, self._node_id = self._nodes[self._position], None
+        """Moves all calls away from `node`, unless another thread has already done so."""
+        for node_id, address in self._addresses.copy().items():
+            if address == node:
+                self._leaders.forget(node_id)
+        if self.node == node:
+            self._position = self._positions_by_preference()[0]
+            self.node = self._nodes[self._position]
 
     def avoid(self, node: Node) -> None:
         self._avoided[node] = time.monotonic() + _AVOIDED_CHECK_INTERVAL

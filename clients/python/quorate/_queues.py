@@ -57,7 +57,6 @@ class Queue(Connected):
 
     def __init__(self, name: Text, nodes: Nodes = None, **options: Unpack[ClientOptions]) -> None:
         super().__init__(nodes, options)
-        self._transport.follows_leader = True
         self._bind(name)
 
     def _bind(self, name: Text) -> Self:

@@ -10,7 +10,8 @@ from typing import Any, TypedDict
 from ._calls import Call
 from ._http import Response
 from ._info import Backing, CacheInfo, Eviction, decode
-from ._keys import Keys
+from ._keys import Keys, first_key
+from ._leaders import Home, home_of
 from ._types import (
     Duration,
     Item,
@@ -91,7 +92,7 @@ class Region:
     def put(self, key: Text, value: Text, ttl: Duration | None) -> Call[int]:
         return self._keys.write(
             "PUT", self._path_of(key), _field("version"), expiry(ttl), to_bytes(value)
-        )
+        ).at(self._home_of(key))
 
     def delete(self, keys: Iterable[Text]) -> Call[int]:
         return self._post("delete_many", _keys_of(keys), _field("count"))
@@ -123,7 +124,7 @@ class Region:
     def get_many(self, keys: Iterable[Text]) -> Call[dict[bytes, bytes]]:
         call = self._post("get_many", _keys_of(keys), _entries)
         call.reads = True
-        return call
+        return call.at(None)  # any node serves its cached values
 
     def put_many(self, items: Mapping[Any, Text], ttl: Duration | None) -> Call[int]:
         rows = [
@@ -185,7 +186,10 @@ class Region:
     ) -> Call[T]:
         return self._keys.write(
             "POST", f"{self._path}/{verb}", parse, {}, json.dumps(body).encode()
-        )
+        ).at(self._home_of(first_key(body)))
+
+    def _home_of(self, key: Text) -> Home:
+        return home_of(to_bytes(key), to_bytes(self._name))
 
 
 def _field(name: str) -> Callable[[Response], Any]:

@@ -205,7 +205,7 @@ class Runs:
     """The calls on the runs of a pool."""
 
     def __init__(self, pool: Text, keys: Keys) -> None:
-        self._pool, self._keys = not_empty(pool, "pool"), keys
+        self._pool, self._keys = not_empty(pool, "pool"), keys.of_object(pool)
 
     def submit(
         self, run: Text, tasks: Sequence[Task], last: bool, options: RunOptions
@@ -278,14 +278,14 @@ class Runs:
             "which": not_empty(which, "which"),
             "limit": positive(limit, "limit"),
         }
-        return self._get("/v1/runs", query, decode_list(RunInfo, "runs"))
+        return self._get("/v1/runs", query, decode_list(RunInfo, "runs")).at(None)  # all groups
 
     def drain(self, worker: str, undo: bool) -> Call[int]:
         path = f"/v1/workers/{segment(worker, 'the name of a worker')}/drain"
         return self._post(path, {"undo": undo}, _number("running"))
 
     def workers(self) -> Call[list[WorkerInfo]]:
-        return self._get("/v1/workers", {}, decode_list(WorkerInfo, "workers"))
+        return self._get("/v1/workers", {}, decode_list(WorkerInfo, "workers")).at(None)
 
     def _post[T](
         self, path: str, body: Mapping[str, Any], parse: Callable[[Response], T]

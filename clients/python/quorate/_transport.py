@@ -60,12 +60,11 @@ class Transport:
     """Any number of threads may share it. Each call has exclusive use of one connection."""
 
     def __init__(self, settings: Settings) -> None:
-        self._settings, self._route = settings, Route(settings.nodes)
-        self._idle: list[Connection] = []  # needs no lock: append() and pop() are atomic
+        self._settings, self._route = settings, Route(settings.nodes, settings.may_discover)
+        self._idle: list[Connection] = []  # oldest first; append() and remove() are atomic
         self._streams: set[Connection] = set()
         self._closed = False
         self.close_count = 0
-        self.follows_leader = False  # for a client whose writes all go to one group
         _TRANSPORTS.add(self)
 
     def close(self) -> None:
@@ -79,11 +78,8 @@ class Transport:
                 connection.socket.shutdown(socket.SHUT_RDWR)
 
     def close_idle_connections(self) -> None:
-        while self._idle:
-            try:
-                self._idle.pop().socket.close()
-            except IndexError:  # another thread took the last one
-                return
+        for connection in self._idle.copy():
+            self._close_if_idle(connection)
 
     def drop_inherited_connections(self) -> None:
         """A forked child would read its parent's responses, or end its parent's watches."""
@@ -93,23 +89,26 @@ class Transport:
     def send[T](self, call: Call[T], timeout: float | None = None) -> T:
         """Returns the result. Raises the server's error, Unavailable or UnknownOutcome."""
         retry = Retry(call, self._settings, self._route, timeout)
+        node = self._route.node_for(call.home)
         while True:
-            node = self._route.node
             try:
                 response = self._attempt(node, call, retry.begin_attempt())
+            except ConnectionLost as lost:
+                self._close_idle_connections_to(node)
+                pause = retry.failed(node, lost)
+            except Unauthenticated as error:
+                retry.rejected_certificate(node, error)
+                pause = 0
+            else:
                 self._route.learn(node, response.header("quorate-cluster"))
                 if is_success(call, response):
                     self._route.restore(node)
-                    if self.follows_leader and not call.reads:
-                        self._note_leader(response.header("quorate-node"))
+                    self._note_leader(call, response)
                     return call.parse(response)
                 pause = retry.failed(node, response)
-            except ConnectionLost as lost:
-                pause = retry.failed(node, lost)
-            except Unauthenticated as error:  # also from a certificate that is not trusted
-                raise retry.final_error(error) from None
             self._check_avoided_nodes()
             time.sleep(pause)
+            node = self._route.node
 
     def watch[T](self, watch: Watch[T]) -> Generator[T]:
         """Yields the events of a watch until close(). If its connection breaks, it continues at
@@ -169,18 +168,31 @@ class Transport:
         return self._exchange(self._connect(node, timeout), call, timeout)
 
     def _idle_connection(self, node: Node) -> Connection | None:
-        while self._idle:
-            try:
-                connection = self._idle.pop()
-            except IndexError:
-                return None
-            if connection.node == node and (
-                time.monotonic() - connection.used < _IDLE_CHECK_AFTER
-                or not connection.is_readable(0)
-            ):
+        for connection in self._idle[::-1]:
+            if connection.node != node or not self._claim(connection):
+                continue
+            is_fresh = time.monotonic() - connection.used < _IDLE_CHECK_AFTER
+            if is_fresh or not connection.is_readable(0):
                 return connection
             connection.socket.close()
         return None
+
+    def _claim(self, connection: Connection) -> bool:
+        """Takes a connection out of the pool. Returns False if another thread was faster."""
+        try:
+            self._idle.remove(connection)
+        except ValueError:
+            return False
+        return True
+
+    def _close_if_idle(self, connection: Connection) -> None:
+        if self._claim(connection):
+            connection.socket.close()
+
+    def _close_idle_connections_to(self, node: Node) -> None:
+        for connection in self._idle.copy():
+            if connection.node == node:
+                self._close_if_idle(connection)
 
     def _connect(self, node: Node, timeout: float) -> Connection:
         timeout = min(timeout, self._settings.attempt_timeout)
@@ -222,9 +234,11 @@ class Transport:
         except OSError as error:
             raise ConnectionLost(True, error) from error
         finally:
-            if is_clean and not self._closed and len(self._idle) < _IDLE_CONNECTIONS_MAX:
+            if is_clean and not self._closed:
                 connection.used = time.monotonic()
                 self._idle.append(connection)
+                for oldest in self._idle[:-_IDLE_CONNECTIONS_MAX]:
+                    self._close_if_idle(oldest)
             else:
                 connection.socket.close()
 
@@ -272,17 +286,21 @@ class Transport:
         for node in self._route.claim_checks():
             threading.Thread(target=self._is_ready, args=(node,), daemon=True).start()
 
-    def _note_leader(self, leader: str | None) -> None:
+    def _note_leader(self, call: Call[Any], response: Response) -> None:
         """The search runs in the background, so that an unresponsive node delays no call."""
-        if leader is not None and not self._closed and self._route.note_leader(leader):
-            threading.Thread(target=self._find_leader, args=(leader,), daemon=True).start()
+        group, leader = response.header("quorate-group"), response.header("quorate-node")
+        if not self._closed and self._route.note_leader(call.home, group, leader):
+            self._check_avoided_nodes()
+            threading.Thread(target=self._identify_nodes, daemon=True).start()
 
-    def _find_leader(self, leader: str) -> None:
-        for node in self._settings.nodes:
-            response = self._probe(node, _health.identity_query_of(self._route))
-            if response is not None and response.header("quorate-node") == leader:
-                self._route.follow(node, leader)
-                return
+    def _identify_nodes(self) -> None:
+        nodes = self._settings.nodes
+        if self._settings.may_discover:
+            status = self._probe(self._route.node, _health.status_query_of(self._route))
+            nodes = [*nodes, *_health.discovered_nodes(status)]
+        for node in dict.fromkeys(nodes):
+            if node_id := _health.id_of(self._probe(node, _health.identity_query_of(self._route))):
+                self._route.identify(node, node_id)
 
 
 _TRANSPORTS: weakref.WeakSet[Transport] = weakref.WeakSet()

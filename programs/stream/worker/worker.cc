@@ -362,7 +362,7 @@ void Worker::enforce_memory_limits() {
 
 // The lease is shorter than the time in which a client can tell a silent node from a busy one. So a
 // heartbeat never waits for the previous one, and follows sooner if that has no response. The
-// client sends each to the next node, and any node that reaches the leader renews the lease.
+// client then sends it to another node, and any node that reaches the leader renews the lease.
 void Worker::send_heartbeat() {
   const auto now = Clock::now();
   const auto interval = pending_heartbeats_.empty() ? kHeartbeatInterval : kHeartbeatInterval / 2;

@@ -1,0 +1,146 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Both Python clients send their calls to the leaders, at addresses that they may use."""
+
+import asyncio
+import inspect
+import pathlib
+import random
+import socket
+import sys
+
+import pytest
+
+from waiting import wait_until
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "clients/python"))
+
+import quorate
+import quorate.aio
+from quorate import _async_transport, _nodes, _transport
+from quorate._leaders import Home, Leaders, home_of
+from quorate._nodes import Node, Route
+
+from cluster import STEADY, Cluster
+from locking import nodes_of
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("routing") / "cluster", settings=STEADY) as made:
+        yield made.start()
+
+
+@pytest.fixture
+def attempts(monkeypatch):
+    """The port, and the id of the executing node, of each response that is not to a probe."""
+    seen = []
+
+    def record(node, call, response):
+        if not call.is_probe:
+            seen.append((node.port, int(response.header("quorate-node") or 0)))
+        return response
+
+    def attempt(self, node, call, timeout):
+        return record(node, call, blocking(self, node, call, timeout))
+
+    async def async_attempt(self, node, call, timeout):
+        return record(node, call, await asynchronous(self, node, call, timeout))
+
+    blocking, asynchronous = _transport.Transport._attempt, _async_transport.Transport._attempt
+    monkeypatch.setattr(_transport.Transport, "_attempt", attempt)
+    monkeypatch.setattr(_async_transport.Transport, "_attempt", async_attempt)
+    monkeypatch.setattr(_nodes, "_SEARCH_INTERVAL", 0.5)
+    return seen
+
+
+@pytest.fixture(params=[quorate, quorate.aio], ids=["threads", "asyncio"])
+def connect(request):
+    """Returns a client, and a function that completes one of its calls."""
+    clients = []
+    with asyncio.Runner() as runner:
+
+        def finish(result):
+            return runner.run(result) if inspect.iscoroutine(result) else result
+
+        def make(nodes, **options):
+            clients.append(request.param.Client(nodes, timeout=120, **options))
+            return clients[-1], finish
+
+        yield make
+        for client in clients:
+            finish(client.close())
+
+
+def use_all_services(db, finish):
+    """The names are in all four groups."""
+    for name in ("a", "b", "c", "d"):
+        finish(db.put(name, "1"))
+        finish(db.get(name))
+        finish(db.get_many([f"{{{name}}}1", f"{{{name}}}2"]))
+        finish(db.queue(name).produce("1"))
+        finish(db.tasks(name).workers())
+    finish(db.cache("routed").put("k", "1"))
+
+
+def wait_until_direct(cluster, attempts, use):
+    def is_direct():
+        attempts.clear()
+        use()
+        return all(port == cluster.nodes[leader].http for port, leader in attempts)
+
+    wait_until(is_direct, 120)
+    assert attempts
+
+
+def test_calls_go_to_the_leaders_among_the_configured_nodes(shared, attempts, connect):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        first, *others = nodes_of(shared)
+        db, finish = connect([first, *others, f"127.0.0.1:{silent.getsockname()[1]}"])
+        finish(db.cache("routed").configure())
+        wait_until_direct(shared, attempts, lambda: use_all_services(db, finish))
+
+
+def test_other_addresses_are_used_only_with_discovery(shared, attempts, connect):
+    db, finish = connect(nodes_of(shared)[:1], discover=True)
+    finish(db.cache("routed").configure())
+    wait_until_direct(shared, attempts, lambda: use_all_services(db, finish))
+    attempts.clear()
+    db, finish = connect(nodes_of(shared)[:2])
+    for _ in range(5):
+        use_all_services(db, finish)
+    assert shared.nodes[3].http not in dict(attempts)
+
+
+def test_a_lock_session_goes_to_the_leader_of_its_domain(shared, attempts):
+    for domain in range(3):
+        with quorate.LockSession(nodes_of(shared), domain=domain, lease=600, timeout=120) as locks:
+            wait_until_direct(shared, attempts, lambda: locks.acquire("routed").release())
+
+
+def test_a_few_wrong_guesses_reveal_all_ranges_of_slots():
+    leaders, wrong, slots = Leaders(), 0, random.Random(1).choices(range(16384), k=20_000)
+    for slot in slots:
+        group = str(slot * 36 // 16384)
+        wrong += leaders.of(Home(None, slot)) != group
+        leaders.record(Home(None, slot), group, group)
+    assert wrong < 400
+    assert leaders.of(Home(b"other", 0)) is None
+
+
+def test_a_name_has_the_slot_that_redis_cluster_gives_it():
+    names = [b"foo", b"x{foo}{y}", b"{}foo", b"{foo", b""]
+    assert [home_of(name).slot for name in names] == [12182, 12182, 9500, 13308, 0]
+
+
+def test_a_leader_gets_calls_only_after_it_has_identified_itself_and_until_it_fails():
+    first, second = nodes = [Node("a", port) for port in (1, 2)]
+    route, home = Route(nodes), home_of(b"q")
+    route.note_leader(home, "5", "2")
+    assert route.node_for(home) == first
+    route.identify(second, "2")
+    assert (route.node_for(home), route.node_for(None)) == (second, first)
+    route.avoid(second)
+    assert route.node_for(home) == first
+    route.restore(second)
+    route.leave(second)  # it has responded with an error
+    assert route.node_for(home) == first
