@@ -11,7 +11,6 @@ TITLES = {LOWER: "lower is better", HIGHER: "higher is better", None: "the loads
 # The panels of each image: the table, the numbers of its rows, and the label of the x axis.
 IMAGES = {
     "concord": [("concord-latency", (0, 3, 6), "nodes"), ("concord-rate", (0, 1), "nodes")],
-    "mesi": [("mesi-rate", (row,), "nodes") for row in range(3)],
     "locust": [
         ("locust-percentiles", (0,), "percentile"),
         ("locust-time", (0,), "seconds since the start"),

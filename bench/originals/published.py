@@ -217,32 +217,14 @@ MESI = {
         "operations a second; up to 3 replicas",
         nodes(1, 3, 5, 7, 9),
         [
-            *(
-                Row(
-                    service + " plus unlocks" * (service == "locks"),
-                    f"nodes{{}}_saturated_{service}_rate",
-                    published,
-                    HIGHER,
-                    CORES,
-                )
-                for service, published in MESI_RATES.items()
-            ),
-            *(
-                Row(
-                    f"{service}: CPU time of the busiest node, µs",
-                    f"nodes{{}}_saturated_{service}_busiest",
-                )
-                for service in MESI_RATES
-            ),
-            *(
-                Row(
-                    f"{service}, with a core for each node",
-                    (rate_of_core, f"nodes{{}}_saturated_{service}_busiest"),
-                    published,
-                    None,
-                )
-                for service, published in MESI_RATES.items()
-            ),
+            Row(
+                service + " plus unlocks" * (service == "locks"),
+                f"nodes{{}}_saturated_{service}_rate",
+                published,
+                HIGHER,
+                CORES,
+            )
+            for service, published in MESI_RATES.items()
         ],
     ),
     "mesi-saturated": Table(
@@ -788,7 +770,7 @@ README_LOSSES = [
     (
         "**Queues on five or more nodes.** On nine, the MESI report reaches {theirs} messages per "
         "second. Quorate reaches {ours}, with all nine nodes sharing two cores. We have not yet "
-        "measured a cluster on separate hosts.",
+        "measured a cluster on separate hosts, but have [emulated one](docs/guide/growing.md).",
         ("mesi-rate", "queue", 9),
     ),
     (

@@ -53,13 +53,6 @@ groups:
         annotations:
           summary: "The leader lease of {{ $labels.instance }} is too short for the round-trip time to the other nodes"
           action: "Reads are slow, and caches have no hits. Set consensus.preset to continent or global; see docs/reference/regions.md."
-      - alert: QuorateNodeBusy
-        expr: rate(quorate_node_busy_seconds_total[5m]) > 0.8
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} is busy more than 80 % of the time"
-          action: "Add processes or hosts, and spread the load over more groups; see docs/reference/capacity.md."
       - alert: QuorateHighErrorRate
         expr: |
           ((sum(rate(quorate_http_requests_total{status="5xx",route!~"GET /(readyz|healthz)"}[5m])) or vector(0))

@@ -5,6 +5,7 @@ import asyncio
 import inspect
 import pathlib
 import random
+import secrets
 import socket
 import sys
 
@@ -78,7 +79,7 @@ def use_all_services(db, finish):
         finish(db.get(name))
         finish(db.get_many([f"{{{name}}}1", f"{{{name}}}2"]))
         finish(db.queue(name).produce("1"))
-        finish(db.tasks(name).workers())
+        finish(db.tasks(name).run("routed").submit(quorate.Task(secrets.token_hex(), 1)))
     finish(db.cache("routed").put("k", "1"))
 
 

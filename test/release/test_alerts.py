@@ -48,7 +48,6 @@ CASES = {
     },
     "QuorumAtRisk": {'groups_at_risk{zone="a"}': (1, 0)},
     "LeaseTooShort": {"node_lease_too_short": (1, 0)},
-    "NodeBusy": {"node_busy_seconds_total": ("+54", "+42")},
     "HighErrorRate": {"resp_commands_total": "+10000", "resp_failed_total": ("+20", "+5")},
     "CommandsTooLarge": {"resp_too_large_total": ("+1", 5)},
     "SlowWrites": latency("http_request_seconds", ',route="POST /lock",kind="write"'),

@@ -17,12 +17,13 @@ import pytest
 from cluster import BINARY, STEADY, Cluster
 
 BENCH = pathlib.Path(__file__).resolve().parents[2] / "bench"
-sys.path += [str(BENCH), str(BENCH / "originals")]
+sys.path += [str(BENCH), str(BENCH / "originals"), str(BENCH / "cluster")]
 
 import http_load  # noqa: E402
 import page  # noqa: E402
 import published  # noqa: E402
 import results  # noqa: E402
+import scaling_report  # noqa: E402
 
 # These peers start slowly. If Redis or etcd is not installed, a row still loads our server.
 NOT_RUN = {"queue_rabbitmq_x", "queue_nats_x"}
@@ -132,6 +133,16 @@ def test_the_comparison_page_matches_its_recorded_results():
     steps = json.loads(page.RESULTS.read_text())
     assert page.PAGE.read_text() == page.text_of(steps), "./dev bench originals --redraw"
     assert page.README.read_text() == page.readme_of(steps), "./dev bench originals --redraw"
+
+
+def test_the_pages_on_growth_match_the_recorded_results_whose_control_is_valid():
+    recorded = json.loads(scaling_report.RESULTS.read_text())
+    for path, text in scaling_report.pages_of(recorded).items():
+        assert "emulated" in scaling_report.BLOCK.search(text)[0]
+        assert path.read_text() == text, "./dev bench scaling --redraw"
+    assert not scaling_report.is_void(recorded)
+    control = {"3": [{"per_second": 100}], "9": [{"per_second": 229}]}
+    assert scaling_report.is_void({"rows": {"control": control}})
 
 
 def test_the_loads_for_any_url_run_and_a_wrong_response_ends_them(directory):

@@ -122,7 +122,7 @@ def test_a_job_passes_records_while_the_first_node_of_its_worker_is_paused(
 def test_a_worker_keeps_its_lease_while_it_reports_crashes_to_a_paused_node(
     tmp_path, directory, keep
 ):
-    """Consecutive reports go to consecutive nodes, so one of three goes to the paused one."""
+    """The reports go to the leader of the pool, which is the paused node."""
     script = SOURCE.format(events=10**9, rate=1)
     script += "CREATE TABLE output (price BIGINT) WITH (connector = 'queue');"
     script += "INSERT INTO output SELECT price FROM bid;"
@@ -133,10 +133,12 @@ def test_a_worker_keeps_its_lease_while_it_reports_crashes_to_a_paused_node(
             wait_for(cluster, job, "running")
         wait_until(lambda: len(processes_of(workers.running[0])) == 5)
         survivor, *victims = processes_of(workers.running[0])[1:]
-        cluster.nodes[3].pause()
+        response = cluster.nodes[1].client().get("/v1/jobs/survivor")
+        leader = cluster.nodes[int(response.headers["Quorate-Node"])]
+        leader.pause()
         send(victims, signal.SIGKILL)
         time.sleep(4)
-        cluster.nodes[3].resume()
+        leader.resume()
         cluster.wait_healthy()
         assert survivor in processes_of(workers.running[0])
         assert status(cluster, "survivor")["attempt"] == 1

@@ -19,7 +19,7 @@ SOURCE = pathlib.Path(__file__).resolve().parent / "shims/machine.c"
 
 
 @functools.cache
-def _compiled():
+def _compiled(source):
     compiler = next((c for c in ("cc", "gcc", "g++") if shutil.which(c)), None)
     if compiler is None:
         pytest.skip("not on this machine: a C compiler")
@@ -37,7 +37,7 @@ def _compiled():
                 "-fPIC",
                 "-o",
                 target,
-                SOURCE,
+                source,
                 "-ldl",
             ],
             check=True,
@@ -46,10 +46,10 @@ def _compiled():
         return target.read_bytes()
 
 
-def build(directory):
-    """Puts the compiled shim into a directory, and returns its path."""
-    target = pathlib.Path(directory) / "machine.so"
-    target.write_bytes(_compiled())
+def build(directory, source=SOURCE):
+    """Puts a compiled shim into a directory, and returns its path."""
+    target = pathlib.Path(directory) / f"{source.stem}.so"
+    target.write_bytes(_compiled(source))
     return target
 
 
