@@ -109,22 +109,22 @@ class ScalingBench {
   // Runs the lock workload. All locks of one domain (a namespace of locks) are in one Raft group,
   // chosen by a hash of the domain's name. Four domains per group spread the load over the groups.
   LoadOutcome run_locks() {
-    LockLoadOptions options{.ports = store_.ports(), .seconds = seconds_};
-    options.domains = 4 * groups_;
+    LockLoadOptions options{.plan = loopback_plan(store_.ports(), seconds_)};
+    options.domains.resize(4 * groups_);
+    std::ranges::iota(options.domains, 0U);
     const LockLoadResult result = run_lock_load(options);
-    return {result.operations, result.seconds, [=, this] {
+    return {result.count(), result.seconds, [=, this] {
               return WorkloadEvidence("grants that the cluster has counted",
-                                      std::min(count_grants(options.domains), result.grants),
+                                      std::min(count_grants(4 * groups_), result.grants),
                                       result.grants);
             }};
   }
 
   LoadOutcome run_queues() {
     const QueueLoadResult result =
-        run_queue_load({.make_protocol = [] { return make_resp_protocol(1'024); },
-                        .ports = store_.ports(),
-                        .seconds = seconds_});
-    return {result.acknowledged, result.seconds, [result] { return result.evidence(); }};
+        run_queue_load({.plan = loopback_plan(store_.ports(), seconds_),
+                        .make_protocol = [] { return make_resp_protocol(1'024); }});
+    return {result.delivered, result.seconds, [result] { return result.evidence(); }};
   }
 
   LoadOutcome run_cache() {

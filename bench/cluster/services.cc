@@ -8,12 +8,15 @@
 // number of clients.
 #include <algorithm>
 #include <cmath>
+#include <list>
 #include <map>
 #include <string>
+#include <unordered_map>
 #include <vector>
 
 #include "bench/common/benches.h"
-#include "bench/common/cache_load.h"
+#include "bench/common/http.h"
+#include "bench/common/key_load.h"
 #include "bench/common/lock_load.h"
 #include "bench/common/peers.h"
 #include "bench/common/queue_load.h"
@@ -29,6 +32,30 @@ struct OfferedRates {
 constexpr OfferedRates kSingleNodeRates = {2'500, 4'000, 15'000};
 constexpr OfferedRates kThreeNodeRates = {1'200, 6'500, 8'000};
 constexpr double kRateDuringFailure = 4'200;
+
+// An LRU cache whose fills and invalidations take no time, as a baseline for hit rates.
+class IdealLru {
+ public:
+  // Returns true on a hit.
+  bool read(size_t key) {
+    const bool is_hit = positions_.contains(key);
+    invalidate(key);
+    positions_[key] = order_.insert(order_.end(), key);
+    if (order_.size() > kCacheCapacity) {
+      invalidate(order_.front());
+    }
+    return is_hit;
+  }
+  void invalidate(size_t key) {
+    if (const auto position = positions_.extract(key)) {
+      order_.erase(position.mapped());
+    }
+  }
+
+ private:
+  std::list<size_t> order_;  // the least recently read key comes first
+  std::unordered_map<size_t, std::list<size_t>::iterator> positions_;
+};
 
 // Replays the requests of the cache load on two ideal caches for each follower. A write removes its
 // key from the first, and updates the second in place.
@@ -71,8 +98,9 @@ class ServicesBench {
     RedisClient client(store_.leader());
     client.call({"CACHE.CONFIGURE", "default", "ENTRIES", std::to_string(kCacheCapacity),
                  "EVICTION", "lru"});
-    client.call_pipelined(arguments.by_mode(kCachedKeys, kCachedKeys, 10), [](uint64_t key) {
-      return Words{"SET", "key-" + std::to_string(key), std::string(kCacheValueBytes, '.')};
+    const uint32_t keys = KeyLoadOptions().keys;
+    client.call_pipelined(arguments.by_mode(keys, keys, 10), [this](uint64_t key) {
+      return Words{"SET", cache_load_.key_name(key), cache_load_.initial_value(key)};
     });
   }
 
@@ -155,30 +183,28 @@ class ServicesBench {
       return json_number(store_.http_get("/v1/locks:stats"), "grants");
     };
     const uint64_t before = grants();
-    const LockLoadResult result = run_lock_load({.protocol = LockProtocol::kHttp,
-                                                 .ports = ports_,
-                                                 .seconds = seconds_,
-                                                 .per_second = per_second,
+    const LockLoadResult result = run_lock_load({.plan = loopback_plan(ports_, seconds_, per_second),
+                                                 .protocol = LoadProtocol::kHttp,
                                                  .name = "run" + std::to_string(++runs_)});
     const auto verify = [=] {
       return WorkloadEvidence("grants that the cluster has counted",
                               std::min(grants() - before, result.grants), result.grants);
     };
-    return {result.operations,
+    return {result.count(),
             result.seconds,
-            result.acquire_latency,
+            result.acquire_latency(),
             verify,
-            {{"p50", quantile_millis(result.acquire_latency, 500'000), "ms"},
-             {"p90", quantile_millis(result.acquire_latency, 900'000), "ms"},
-             {"p99", quantile_millis(result.acquire_latency, 990'000), "ms"}}};
+            {{"p50", quantile_millis(result.acquire_latency(), 500'000), "ms"},
+             {"p90", quantile_millis(result.acquire_latency(), 900'000), "ms"},
+             {"p99", quantile_millis(result.acquire_latency(), 990'000), "ms"}}};
   }
 
   QueueLoadOptions queue_options(double per_second) {
-    return {.make_protocol = [] { return make_http_protocol(1'024); },
-            .name = "run" + std::to_string(++runs_),
-            .ports = ports_,
-            .per_second = per_second,
-            .seconds = seconds_};
+    const std::vector<std::string> queues = numbered_queues("run" + std::to_string(++runs_));
+    return {.plan = loopback_plan(ports_, seconds_, per_second),
+            .make_protocol = [] { return make_http_protocol(1'024); },
+            .queues = queues,
+            .is_drained = drained_check(store_, queues)};
   }
 
   // For a fixed-rate run, the queues are filled in advance, so that the dequeue latency does not
@@ -186,31 +212,35 @@ class ServicesBench {
   LoadMeasurement run_queue(double per_second) {
     QueueLoadOptions options = queue_options(per_second);
     options.make_protocol = [] { return make_combined_http_protocol(1'024); };
-    options.store = &store_;
     if (per_second > 0) {
       options.backlog = 500;
     }
     const QueueLoadResult result = run_queue_load(options);
-    LoadMeasurement measurement{result.acknowledged - options.backlog, result.seconds,
-                                result.enqueue_latency, [result] { return result.evidence(); }};
+    LoadMeasurement measurement{result.operations[QueueLoadResult::kDeliver].count, result.seconds,
+                                result.latency_of(QueueLoadResult::kEnqueue), [result] { return result.evidence(); }};
     if (options.backlog > 0) {
-      measurement.details.push_back({"dequeue", mean_millis(result.dequeue_latency), "ms"});
+      measurement.details.push_back({"dequeue", mean_millis(result.latency_of(QueueLoadResult::kDequeue)), "ms"});
     }
     return measurement;
   }
 
   LoadMeasurement run_cache(double per_second) {
-    cache_load_.start_run(kReadsPercent);
-    // A smoke test (--smallest) runs a fixed number of requests instead of a fixed time, because
-    // verify_written() needs at least one write to verify.
-    const RunLength length = arguments_.smoke_test ? RunLength{200, HUGE_VAL, per_second}
-                                                   : RunLength{UINT64_MAX, seconds_, per_second};
-    const LoadRunResult result = run_closed_loop(ports_, kCacheClients, length, cache_load_);
-    return {result.operations,
+    LoadPlan plan = loopback_plan(ports_, seconds_, per_second);
+    if (arguments_.smoke_test) {
+      plan = plan.for_operations(200);  // verify_written_keys() needs at least one write
+    }
+    const LoadStats result = cache_load_.run(plan, kCacheReadsPercent);
+    return {result.count(),
             result.seconds,
-            result.latency,
-            [this] { return cache_load_.verify_written(ports_); },
-            {{"read", mean_millis(cache_load_.read_latency), "ms"}}};
+            result.latency(),
+            [this] { return verify_written_keys(); },
+            {{"read", mean_millis(result.operations[KeyLoad::kRead].latency), "ms"}}};
+  }
+
+  // A stale value ends the process, because the plan is strict.
+  WorkloadEvidence verify_written_keys() {
+    const uint64_t keys = cache_load_.read_back(loopback_plan(ports_, 0)).count();
+    return {"keys read back, none stale", keys, keys};
   }
 
   // ---- one client -------------------------------------------------------------------------------
@@ -280,14 +310,14 @@ class ServicesBench {
     for (const int skew : {0, 50, 80, 99, 120, 140, 160}) {
       if (!arguments_.smoke_test || skew == 99) {
         cache_load_.set_skews(skew / 100.0, skew / 100.0);
-        measure_hit_rate("hits_mixed_" + std::to_string(skew), kReadsPercent);
+        measure_hit_rate("hits_mixed_" + std::to_string(skew), kCacheReadsPercent);
         measure_hit_rate("hits_reads_" + std::to_string(skew), 100);
       }
     }
     // The original does not name its key distribution. Its hit rate needs popular reads, and with
     // only one invalidation for 20 writes, its writes cannot have gone to the same keys.
     cache_load_.set_skews(1.25, 0);
-    measure_hit_rate("hits_implied_125", kReadsPercent);
+    measure_hit_rate("hits_implied_125", kCacheReadsPercent);
     cache_load_.on_request = nullptr;
   }
 
@@ -295,11 +325,11 @@ class ServicesBench {
   // to the reads that were sent to them.
   void measure_hit_rate(const std::string& name, uint64_t reads_percent) {
     const uint64_t requests = arguments_.by_mode(200'000, 15'000, 200);
-    cache_load_.start_run(reads_percent);
-    run_closed_loop(ports_, kCacheClients, {requests}, cache_load_);  // warms up the caches
+    const LoadPlan plan = loopback_plan(ports_, 0).for_operations(requests);
+    (void)cache_load_.run(plan, reads_percent);  // warms up the caches
     ideal_caches_.counts = {};
     const std::string before = store_.http_get("/v1/caches/default");
-    run_closed_loop(ports_, kCacheClients, {requests}, cache_load_);
+    (void)cache_load_.run(plan, reads_percent);
     const std::string after = store_.http_get("/v1/caches/default");
     const auto counter_delta = [&](const char* field) {
       return sum_json_field(after, field) - sum_json_field(before, field);
@@ -328,7 +358,7 @@ class ServicesBench {
     }
     report_.add_values(id_prefix_ + name,
                        "LRU with 1,000 of 10,000 keys; the number in the ID is the Zipf skew x 100",
-                       values, cache_load_.verify_written(ports_));
+                       values, verify_written_keys());
   }
 
   // ---- a node fails -----------------------------------------------------------------------------
@@ -337,11 +367,11 @@ class ServicesBench {
     QueueLoadOptions options = queue_options(kRateDuringFailure);
     options.use_dedup_ids = true;
     options.lease_seconds = 1;
-    const uint16_t victim = store_.leader_of_name(options.name + "-0");
-    options.inject_fault = [&] { store_.kill_node(victim); };
+    const uint16_t victim = store_.leader_of_name(options.queues.front());
+    options.plan.inject_fault = [&] { store_.kill_node(victim); };
     const QueueLoadResult result = run_queue_load(options);
     report_.add_values(id_prefix_ + "failure", "the leader of a queue is killed",
-                       {{"gap", result.longest_gap_ms / 1e3, "s"},
+                       {{"gap", result.longest_pause_ms / 1e3, "s"},
                         {"lost", static_cast<double>(result.sent - result.delivered), "messages"},
                         {"duplicates", static_cast<double>(result.duplicates), "messages"}},
                        result.evidence());
@@ -374,7 +404,7 @@ class ServicesBench {
   const double seconds_;
   QuorateStore store_;
   std::vector<uint16_t> ports_;  // the HTTP ports of the running nodes
-  CacheLoad cache_load_{kCachedKeys};
+  KeyLoad cache_load_{{}};
   IdealCaches ideal_caches_;
   uint32_t runs_ = 0;
 };

@@ -10,6 +10,8 @@
 #include <array>
 #include <bit>
 #include <chrono>
+#include <deque>
+#include <functional>
 #include <memory>
 #include <string>
 
@@ -183,6 +185,43 @@ std::unique_ptr<SocketDriver> open_socket_driver(const std::vector<int>& descrip
   return std::make_unique<EpollDriver>(descriptors);
 }
 
+// Hands requests to idle clients at a fixed rate. If no client is idle, the request is sent late.
+// To include that delay, the caller must measure latency from the request's scheduled send time.
+class FixedRatePacer {
+ public:
+  explicit FixedRatePacer(double per_second) : per_second_(per_second) {}
+  void add_idle(size_t client) { idle_.push_back(client); }
+  // Calls `send` for each request that is due. Returns how long the caller may wait for responses
+  // before it calls again, which is at most `wait_max`.
+  std::chrono::nanoseconds send_due(
+      std::chrono::nanoseconds wait_max,
+      const std::function<void(size_t client, Time::time_point due)>& send);
+  [[nodiscard]] bool has_idle() const { return !idle_.empty(); }
+
+ private:
+  const double per_second_;
+  std::deque<size_t> idle_;
+  Time::time_point due_ = {};  // zero until the first request
+};
+
+std::chrono::nanoseconds FixedRatePacer::send_due(
+    std::chrono::nanoseconds wait_max,
+    const std::function<void(size_t client, Time::time_point due)>& send) {
+  while (!idle_.empty()) {
+    const Time::time_point now = Time::now();
+    if (due_ == Time::time_point()) {
+      due_ = now;
+    }
+    if (due_ > now) {
+      return std::min<std::chrono::nanoseconds>(due_ - now, wait_max);
+    }
+    send(idle_.front(), due_);
+    idle_.pop_front();
+    due_ += std::chrono::nanoseconds(std::llround(1e9 / per_second_));
+  }
+  return wait_max;
+}
+
 class ClosedLoop {
  public:
   ClosedLoop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength length,
@@ -282,24 +321,6 @@ class ClosedLoop {
 };
 
 }  // namespace
-
-std::chrono::nanoseconds FixedRatePacer::send_due(
-    std::chrono::nanoseconds wait_max,
-    const std::function<void(size_t client, Time::time_point due)>& send) {
-  while (!idle_.empty()) {
-    const Time::time_point now = Time::now();
-    if (due_ == Time::time_point()) {
-      due_ = now;
-    }
-    if (due_ > now) {
-      return std::min<std::chrono::nanoseconds>(due_ - now, wait_max);
-    }
-    send(idle_.front(), due_);
-    idle_.pop_front();
-    due_ += std::chrono::nanoseconds(std::llround(1e9 / per_second_));
-  }
-  return wait_max;
-}
 
 LoadRunResult run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients,
                               RunLength length, LoadGenerator& generator) {

@@ -7,8 +7,6 @@
 #include <cmath>
 #include <cstddef>
 #include <cstdint>
-#include <deque>
-#include <functional>
 #include <string_view>
 #include <vector>
 
@@ -41,26 +39,7 @@ class LoadGenerator {
 struct RunLength {
   uint64_t operations = UINT64_MAX;
   double seconds = HUGE_VAL;
-  double per_second = 0;  // if not zero, requests are sent at this FixedRatePacer
-};
-
-// Hands requests to idle clients at a fixed rate. If no client is idle, the request is sent late.
-// To include that delay, the caller must measure latency from the request's scheduled send time.
-class FixedRatePacer {
- public:
-  explicit FixedRatePacer(double per_second) : per_second_(per_second) {}
-  void add_idle(size_t client) { idle_.push_back(client); }
-  // Calls `send` for each request that is due. Returns how long the caller may wait for responses
-  // before it calls again, which is at most `wait_max`.
-  std::chrono::nanoseconds send_due(
-      std::chrono::nanoseconds wait_max,
-      const std::function<void(size_t client, Time::time_point due)>& send);
-  [[nodiscard]] bool has_idle() const { return !idle_.empty(); }
-
- private:
-  const double per_second_;
-  std::deque<size_t> idle_;
-  Time::time_point due_ = {};  // zero until the first request
+  double per_second = 0;  // if not zero, requests are sent at this rate
 };
 
 struct LoadRunResult {

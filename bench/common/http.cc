@@ -13,6 +13,7 @@ namespace quorate::bench {
 namespace {
 
 constexpr std::string_view kContentLength = "Content-Length: ";
+constexpr std::string_view kHostHeader = "Host: 127.0.0.1";
 constexpr std::string_view kHeadEnd = "\r\n\r\n";
 constexpr std::string_view kOkStatusLine = "HTTP/1.1 200";
 
@@ -36,13 +37,22 @@ std::string http_exchange(uint16_t port, const std::string& request) {
 
 std::string http_request(std::string_view method, std::string_view path, std::string_view body) {
   std::string text(method);
-  text.append(" ").append(path).append(" HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: ");
+  text.append(" ").append(path).append(" HTTP/1.1\r\n").append(kHostHeader);
+  text.append("\r\n").append(kContentLength);
   return text.append(std::to_string(body.size())).append("\r\n\r\n").append(body);
+}
+
+void replace_host_header(std::string_view request, std::string_view headers, std::string& out) {
+  const size_t at = request.find(kHostHeader);
+  out.assign(request.substr(0, at)).append(headers).append(request.substr(at + kHostHeader.size()));
 }
 
 size_t http_response_size(std::string_view received) {
   const size_t end = received.find(kHeadEnd);
-  const size_t length = received.substr(0, end).find(kContentLength);
+  size_t length = received.substr(0, end).find(kContentLength);
+  if (length == std::string_view::npos) {
+    length = received.substr(0, end).find("content-length: ");  // as a proxy may write it
+  }
   if (end == std::string_view::npos || length == std::string_view::npos) {
     return 0;
   }

@@ -14,6 +14,8 @@ namespace quorate::bench {
 
 [[nodiscard]] std::string http_request(std::string_view method, std::string_view path,
                                        std::string_view body = {});
+// Copies a request of http_request() to `out`, with `headers` in place of its header Host.
+void replace_host_header(std::string_view request, std::string_view headers, std::string& out);
 // Returns the size of the response at the front of `received`, or zero if it is incomplete.
 [[nodiscard]] size_t http_response_size(std::string_view received);
 // Returns the body of a complete response.

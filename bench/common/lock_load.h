@@ -1,49 +1,41 @@
 // SPDX-License-Identifier: Apache-2.0
-// Lock workload: clients acquire and release locks over real sockets, all on one thread. It also
-// simulates the protected resource, and fails the run if mutual exclusion is violated.
+// Lock workload: clients acquire and release locks. It also simulates the protected resources, and
+// checks that no lock has two conflicting holders.
 #pragma once
 
 #include <cstdint>
-#include <functional>
 #include <optional>
 #include <string>
 #include <vector>
 
 #include "base/histogram.h"
+#include "bench/common/load_driver.h"
 
 namespace quorate::bench {
 
-enum class LockProtocol { kHttp, kResp };
-
+// The numbers are those of the MESI report.
 struct LockLoadOptions {
-  LockProtocol protocol = LockProtocol::kResp;
-  std::vector<uint16_t> ports;  // clients are spread over these, and try the next on a failure
+  LoadPlan plan;  // its rate counts acquires plus releases
+  LoadProtocol protocol = LoadProtocol::kResp;
   uint32_t clients = 100;
   uint32_t resources = 50;
-  uint32_t domains = 1;  // number of lock namespaces to spread the resources over; RESP only
+  std::vector<uint32_t> domains = {0};  // the resources are spread over these lock domains
   uint32_t shared_percent = 60;
   bool resource_per_client = false;  // client i takes resource i and no other
   uint32_t hold_ms = 0;              // how long a client holds a lock
-  double seconds = 3;
-  double per_second = 0;  // acquires plus releases; 0: unlimited. Not together with `inject_fault`
-  std::string name = "bench";  // prefix for resource and owner names
-  // An optional function that injects a server failure. It is called after a quarter of `seconds`.
-  // The load then continues at least until a request that was sent after the failure is granted.
-  // Any request that fails before the injected failure fails the run.
-  std::function<void()> inject_fault = {};
+  std::string name = "bench";        // prefix for resource and owner names
 };
 
-struct LockLoadResult {
-  uint64_t operations = 0;  // completed acquires and releases
+struct LockLoadResult : LoadStats {
+  enum Operation : size_t { kAcquire, kRelease };
+
   uint64_t grants = 0;
-  double seconds = 0;
-  double longest_gap_ms = 0;    // the longest time between two consecutive grants
-  Histogram operation_latency;  // latency of acquires and releases together, in nanoseconds
-  Histogram acquire_latency;
-  Histogram release_latency;
   // Nanoseconds from sending a release until a waiting client has the lock.
-  Histogram handoff_latency;
-  [[nodiscard]] double per_second() const { return static_cast<double>(operations) / seconds; }
+  Histogram handoff_latency = {};
+
+  [[nodiscard]] double per_second() const { return rate_of(count()); }
+  [[nodiscard]] const Histogram& acquire_latency() const { return operations[kAcquire].latency; }
+  [[nodiscard]] const Histogram& release_latency() const { return operations[kRelease].latency; }
 };
 
 [[nodiscard]] LockLoadResult run_lock_load(const LockLoadOptions& options);

@@ -163,6 +163,7 @@ ChildProcess::ChildProcess(std::vector<std::string> argv, const std::string& log
   system::Descriptor log_file;
   system::ProcessOptions options;
   if (!log.empty()) {
+    options.has_own_process_group = true;  // it must outlive Ctrl-C, to finish the last requests
     log_file =
         system::Descriptor(open(log.c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644));
     ASSERT(log_file.is_open(), "cannot open a log file");
@@ -320,8 +321,10 @@ QuorateStore::QuorateStore(const Arguments& arguments, const std::string& direct
   if (std::ranges::count(flags_, "--cluster-replication") == 0) {
     flags_.insert(flags_.end(), {"--cluster-replication", std::to_string(std::min(nodes, 3U))});
   }
-  std::printf("  Quorate: nodes %u, replicas of each group %s\n", nodes,
-              std::next(std::ranges::find(flags_, "--cluster-replication"))->c_str());
+  if (!arguments.is_quiet) {
+    std::printf("  Quorate: nodes %u, replicas of each group %s\n", nodes,
+                std::next(std::ranges::find(flags_, "--cluster-replication"))->c_str());
+  }
   std::filesystem::create_directories(directory);
   processes_.resize(nodes);
   for (const uint16_t port : ports_) {

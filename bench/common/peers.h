@@ -80,6 +80,7 @@ class ChildProcess {
   ChildProcess(std::vector<std::string> argv, const std::string& log);
   [[nodiscard]] double cpu_seconds() const;
   [[nodiscard]] double resident_mb() const;
+  [[nodiscard]] bool has_exited() const { return process_.poll_exit().has_value(); }
   void signal(int number) const;
 
  private:

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queue workload: producers and consumers over real sockets, all on one thread. Messages are
-// numbered, so that losses and duplicates are detected.
+// Queue workload: producers and consumers. Messages are numbered, so that losses and duplicates are
+// detected.
 #pragma once
 
 #include <cstdint>
@@ -8,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "base/histogram.h"
+#include "bench/common/load_driver.h"
 #include "bench/common/queue_protocol.h"
 #include "bench/common/report.h"
 
@@ -16,63 +16,56 @@ namespace quorate::bench {
 
 class QuorateStore;
 
+// Returns the names `prefix`-0, `prefix`-1 and so on.
+[[nodiscard]] std::vector<std::string> numbered_queues(const std::string& prefix,
+                                                       uint32_t count = 10);
+
+// The numbers are those of the MESI report.
 struct QueueLoadOptions {
-  QueueProtocolFactory make_protocol;  // creates the protocol encoder; called once for each client
-  std::string name = "bench";          // prefix of the queue names
-  // Clients of queue n connect to ports[n % ports.size()], and fail over to the next port.
-  std::vector<uint16_t> ports;
+  // Its rate is that of the enqueues. When its time is over, the consumers drain the queues.
+  LoadPlan plan;
+  QueueProtocolFactory make_protocol;  // is called once for each client
+  std::vector<std::string> queues = numbered_queues("bench");
+  // If false, all clients of queue n use node n. If true, they are spread over all nodes.
+  bool spreads_clients = false;
   uint32_t producers = 50;
   uint32_t consumers = 100;
-  uint32_t queues = 10;
   uint32_t batch = 1;  // maximum number of messages per request
   uint32_t lease_seconds = 30;
-  // The request rate of an open-loop load. With 0, the load is a closed loop: each client sends its
-  // next request as soon as it has a response.
-  double per_second = 0;
-  // The backlog: the number of messages to enqueue before the measurement starts. With a backlog,
-  // consumers always find a message, so an open-loop load paces them at the producers' rate.
-  // Without a backlog, consumers block until a message arrives.
+  // The number of messages to enqueue before the measurement starts. With a backlog, consumers
+  // always find a message, so a fixed rate paces them too. Without one, they block until a message
+  // arrives.
   uint32_t backlog = 0;
-  bool enqueue_only = false;  // only enqueue the `backlog` messages, and consume nothing
-  // Give messages deduplication IDs, so that producers can retry safely.
-  bool use_dedup_ids = false;
-  double seconds = 3;  // how long producers send; consumers then drain the queues
-  // An optional function that injects a server failure. It is called after a quarter of `seconds`.
-  // Producers then continue at least until each queue has delivered a message that was sent after
-  // the failure. Without `inject_fault`, any error, lost connection or duplicate delivery fails the
-  // run.
-  std::function<void()> inject_fault = {};
-  // If set, this cluster must have counted every acknowledgement at the end. A protocol that
-  // acknowledges with its next consume needs this check, because its last requests get no response.
-  const QuorateStore* store = nullptr;
+  bool enqueue_only = false;          // only enqueue the `backlog` messages, and consume nothing
+  uint64_t backlog_max = UINT64_MAX;  // producers wait while so many messages are undelivered
+  bool use_dedup_ids = false;         // a producer's retry then adds no duplicate
+  // Asks the server whether all queues are empty. A message that has not arrived by then is lost.
+  // Without this function, the load ends once every message has arrived, and may leave the last
+  // ones unacknowledged.
+  std::function<bool()> is_drained = {};
 };
 
-struct QueueLoadResult {
-  uint64_t sent = 0;              // messages whose enqueue was confirmed
-  uint64_t acknowledged = 0;      // messages whose acknowledgement was confirmed
-  uint64_t delivered = 0;         // sent messages that were delivered at least once
-  uint64_t duplicates = 0;        // duplicate deliveries
-  uint64_t lost_connections = 0;  // connections that were lost
-  double seconds = 0;             // from the first request to the last acknowledgement
-  double longest_gap_ms = 0;  // longest pause between deliveries of a queue while producers send
-  Histogram enqueue_latency;  // ns from when an enqueue was due until its response
-  // Ns from when a consume was due until its response; needs a `backlog`.
-  Histogram dequeue_latency;
-  Histogram delivery_latency;  // ns from when a message was due to be sent until a consumer has it
+struct QueueLoadResult : LoadStats {
+  // The latency of a delivery counts from when the message was due to be sent. Dequeues are
+  // measured only with a backlog.
+  enum Operation : size_t { kEnqueue, kDeliver, kDequeue };
+
+  uint64_t sent = 0;        // messages whose enqueue was confirmed
+  uint64_t delivered = 0;   // those of them that were delivered at least once
+  uint64_t duplicates = 0;  // further deliveries
+
   [[nodiscard]] WorkloadEvidence evidence() const {
     return {"messages delivered", delivered, sent};
   }
-  [[nodiscard]] double per_second() const {
-    if (seconds > 0) {
-      return static_cast<double>(acknowledged) / seconds;
-    }
-    return 0;
+  [[nodiscard]] double per_second() const { return rate_of(operations[kDeliver].count); }
+  [[nodiscard]] const Histogram& latency_of(Operation operation) const {
+    return operations[operation].latency;
   }
 };
 
 [[nodiscard]] QueueLoadResult run_queue_load(const QueueLoadOptions& options);
-// Fails the run unless the queues of the load count `sent` acknowledged messages.
-void require_acknowledged(const QuorateStore& store, const QueueLoadOptions& options,
-                          uint64_t sent);
+// Returns a function for QueueLoadOptions::is_drained.
+[[nodiscard]] std::function<bool()> drained_check(const QuorateStore& store,
+                                                  const std::vector<std::string>& queues);
 
 }  // namespace quorate::bench

@@ -20,9 +20,6 @@ namespace {
 constexpr std::string_view kNumberPrefix = "m=";
 constexpr size_t kNumberDigits = 12;
 constexpr std::string_view kRespLineEnd = "\r\n";
-// Long-poll timeout: longer than any pause in a bench, and below the servers' limits.
-constexpr std::string_view kLongPollSeconds = "20";
-constexpr std::string_view kLongPollMillis = "20000";
 
 uint64_t parse_leading_number(std::string_view text) {
   uint64_t number = 0;
@@ -48,7 +45,7 @@ class HttpQueueProtocol final : public QueueProtocol {
     post(std::string(queue) + "/consume",
          R"({"limit":)" + std::to_string(request.limit) + R"(,"lease":")" +
              std::to_string(request.lease_seconds) + R"(s","wait":")" +
-             std::string(kLongPollSeconds) + R"(s")" + std::exchange(ack_field_, {}) + "}",
+             std::to_string(kLongPollSeconds) + R"(s")" + std::exchange(ack_field_, {}) + "}",
          out);
   }
   void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& messages,
@@ -84,6 +81,7 @@ class HttpQueueProtocol final : public QueueProtocol {
     return messages;
   }
   [[nodiscard]] bool supports_pipelining() const override { return false; }
+  [[nodiscard]] bool is_http() const override { return true; }
   [[nodiscard]] bool acks_with_consume() const override { return acks_with_consume_; }
 
  private:
@@ -116,7 +114,7 @@ class RespQueueProtocol final : public QueueProtocol {
     begin_command("QUEUE.CONSUME", queue, 6, out);
     out += encode_bulk("COUNT") + encode_bulk(std::to_string(request.limit)) +
            encode_bulk("LEASE") + encode_bulk(std::to_string(request.lease_seconds * 1'000)) +
-           encode_bulk("WAIT") + encode_bulk(kLongPollMillis);
+           encode_bulk("WAIT") + encode_bulk(std::to_string(kLongPollSeconds * 1'000));
   }
   void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& messages,
                    std::string& out) override {

@@ -15,6 +15,9 @@
 
 namespace quorate::bench {
 
+// The wait of a consume: longer than any pause in a bench, and below the servers' limits.
+inline constexpr int kLongPollSeconds = 20;
+
 struct MessageRange {
   uint64_t first = 0;  // number of its first message
   uint32_t count = 1;
@@ -68,8 +71,8 @@ class QueueProtocol {
       std::string_view response) const = 0;
   // True if a client may send the next request before the previous response has arrived.
   [[nodiscard]] virtual bool supports_pipelining() const = 0;
-  // Returns false if the server sends no response to an acknowledgement. The workload then counts a
-  // message as acknowledged as soon as it sends the request.
+  [[nodiscard]] virtual bool is_http() const { return false; }
+  // Returns false if the server sends no response to an acknowledgement.
   [[nodiscard]] virtual bool confirms_acks() const { return true; }
   // Returns true if acknowledge() sends nothing, and the next consume() carries the receipts.
   [[nodiscard]] virtual bool acks_with_consume() const { return false; }

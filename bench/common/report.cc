@@ -74,15 +74,6 @@ std::string processor_model() {
   return "unknown";
 }
 
-// Raises the limit on open files to its maximum, because some benches open 10,000 connections.
-void raise_open_file_limit() {
-  rlimit files = {};
-  if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
-    files.rlim_cur = files.rlim_max;
-    (void)setrlimit(RLIMIT_NOFILE, &files);
-  }
-}
-
 std::string json_of(const std::vector<std::pair<std::string, double>>& metrics) {
   std::string out;
   for (const auto& [name, value] : metrics) {
@@ -265,15 +256,29 @@ bool Report::write_json(const std::string& path) const {
   return static_cast<bool>(file.flush());
 }
 
-void describe_machine(Report& report) {
+void raise_open_file_limit() {
+  rlimit files = {};
+  if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
+    files.rlim_cur = files.rlim_max;
+    (void)setrlimit(RLIMIT_NOFILE, &files);
+  }
+}
+
+HostFacts read_host_facts() {
   utsname name{};
   uname(&name);
-  report.add_property("processor", processor_model());
-  report.add_property("cores", std::to_string(sysconf(_SC_NPROCESSORS_ONLN)));
-  const double pages = static_cast<double>(sysconf(_SC_PHYS_PAGES));
-  report.add_property(
-      "memory_gib", format_number(pages * static_cast<double>(sysconf(_SC_PAGE_SIZE)) / (1 << 30)));
-  report.add_property("kernel", std::string(name.sysname) + " " + name.release);
+  const auto pages = static_cast<double>(sysconf(_SC_PHYS_PAGES));
+  return {name.nodename, processor_model(), sysconf(_SC_NPROCESSORS_ONLN),
+          pages * static_cast<double>(sysconf(_SC_PAGE_SIZE)) / (1 << 30),
+          std::string(name.sysname) + " " + name.release};
+}
+
+void describe_machine(Report& report) {
+  const HostFacts host = read_host_facts();
+  report.add_property("processor", host.cpu_model);
+  report.add_property("cores", std::to_string(host.cores));
+  report.add_property("memory_gib", format_number(host.memory_gib));
+  report.add_property("kernel", host.kernel);
 }
 
 int run_bench(const Arguments& arguments, const char* description,

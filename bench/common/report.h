@@ -79,6 +79,7 @@ struct Arguments {
   std::string name;
   bool quick = false;            // --quick: finish within 40 seconds; implied by `smoke_test`
   bool smoke_test = false;       // --smallest: only check that each measurement runs
+  bool is_quiet = false;         // starting a cluster prints nothing
   std::string json_path;         // file to write; empty: none
   std::string only_ids;          // comma-separated ID prefixes of the rows to run
   std::string directory;         // where data goes; empty: under the current directory
@@ -147,6 +148,17 @@ class Report {
   std::vector<std::pair<std::string, std::string>> properties_;
   std::vector<ReportRow> rows_;
 };
+
+struct HostFacts {
+  std::string name;
+  std::string cpu_model;
+  int64_t cores = 0;
+  double memory_gib = 0;
+  std::string kernel;
+};
+[[nodiscard]] HostFacts read_host_facts();
+// Raises the limit on open files to its maximum, because some loads open 10,000 connections.
+void raise_open_file_limit();
 
 // Adds the facts needed to interpret the results: processor, cores, memory and kernel.
 void describe_machine(Report& report);

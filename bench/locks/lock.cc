@@ -39,13 +39,13 @@ class LockBench {
     double single_node_rate = 0;
     if (arguments_.wants("lock_1_to_3")) {
       start(1);
-      single_node_rate = measure(load_options(LockProtocol::kHttp)).first.per_second();
+      single_node_rate = measure(load_options(LoadProtocol::kHttp)).first.per_second();
     }
     start(3);
     measure_100_clients(
         {"lock_http100", "over HTTP", 15'000, 15, arguments_.by_mode(300.0, 2.2, 0.05)},
-        LockProtocol::kHttp, single_node_rate);
-    measure_100_clients({"lock_resp100", "by RESP", 40'000, 8, seconds()}, LockProtocol::kResp, 0);
+        LoadProtocol::kHttp, single_node_rate);
+    measure_100_clients({"lock_resp100", "by RESP", 40'000, 8, seconds()}, LoadProtocol::kResp, 0);
     measure_uncontended();
     measure_handoff();
     measure_deadlocks();
@@ -74,18 +74,15 @@ class LockBench {
   }
   // HTTP clients connect to all nodes, as if through a load balancer. RESP clients connect directly
   // to the leader, as Redis Cluster clients do.
-  [[nodiscard]] LockLoadOptions load_options(LockProtocol protocol) {
+  [[nodiscard]] LockLoadOptions load_options(LoadProtocol protocol) {
     LockLoadOptions options;
-    // Each run uses its own lock names, because an earlier run may have ended with locks still
-    // held.
     options.name = "run" + std::to_string(++runs_);
     options.protocol = protocol;
-    if (protocol == LockProtocol::kHttp) {
-      options.ports = store_->http_ports();
+    if (protocol == LoadProtocol::kHttp) {
+      options.plan = loopback_plan(store_->http_ports(), seconds());
     } else {
-      options.ports = std::vector<uint16_t>{store_->leader_of_name(kDomain)};
+      options.plan = loopback_plan({store_->leader_of_name(kDomain)}, seconds());
     }
-    options.seconds = seconds();
     return options;
   }
 
@@ -95,8 +92,7 @@ class LockBench {
     return json_number(store_->http_get("/v1/locks:stats"), "grants");
   }
   // Runs the load, and verifies that the cluster has counted at least as many grants as the
-  // clients. It may have counted more, because the load ends without waiting for its last
-  // responses.
+  // clients. It may have counted more, because the response to a grant can be lost in a failure.
   std::pair<LockLoadResult, WorkloadEvidence> measure(const LockLoadOptions& options) {
     const uint64_t before = count_grants();
     const LockLoadResult result = run_lock_load(options);
@@ -109,21 +105,21 @@ class LockBench {
     char text[240];
     std::snprintf(text, sizeof(text),
                   "p50 %.2f p99 %.2f ms; acquire p50 %.2f p99 %.2f, release p50 %.2f p99 %.2f",
-                  quantile_millis(result.operation_latency, kP50),
-                  quantile_millis(result.operation_latency, kP99),
-                  quantile_millis(result.acquire_latency, kP50),
-                  quantile_millis(result.acquire_latency, kP99),
-                  quantile_millis(result.release_latency, kP50),
-                  quantile_millis(result.release_latency, kP99));
+                  quantile_millis(result.latency(), kP50),
+                  quantile_millis(result.latency(), kP99),
+                  quantile_millis(result.acquire_latency(), kP50),
+                  quantile_millis(result.acquire_latency(), kP99),
+                  quantile_millis(result.release_latency(), kP50),
+                  quantile_millis(result.release_latency(), kP99));
     return text;
   }
 
-  void measure_100_clients(const RowSpec& spec, LockProtocol protocol, double single_node_rate) {
+  void measure_100_clients(const RowSpec& spec, LoadProtocol protocol, double single_node_rate) {
     if (!arguments_.wants(spec.id) && single_node_rate == 0) {
       return;
     }
     LockLoadOptions options = load_options(protocol);
-    options.seconds = spec.seconds;
+    options.plan.seconds = spec.seconds;
     const auto [result, evidence] = measure(options);
     const std::string id = spec.id;
     const std::string description =
@@ -132,7 +128,7 @@ class LockBench {
                  BetterDirection::kHigher, summary_of(result)},
                 evidence);
     report_.add(
-        {id + "_p99", description + ", p99", quantile_millis(result.operation_latency, kP99), "ms",
+        {id + "_p99", description + ", p99", quantile_millis(result.latency(), kP99), "ms",
          spec.target_p99_ms, BetterDirection::kLower, "acquire (including the wait) and release"},
         evidence);
     if (single_node_rate > 0) {
@@ -150,18 +146,18 @@ class LockBench {
     if (!arguments_.wants("lock_one")) {
       return;
     }
-    LockLoadOptions options = load_options(LockProtocol::kResp);
+    LockLoadOptions options = load_options(LoadProtocol::kResp);
     options.clients = 1;
     options.resource_per_client = true;
     options.shared_percent = 0;
-    options.seconds = arguments_.by_mode(8.0, 1.5, 0.05);
+    options.plan.seconds = arguments_.by_mode(8.0, 1.5, 0.05);
     const int rounds = arguments_.by_mode(2'000, 400, 5);
     const LatencyPercentiles before = measure_bare_sync(directory_, rounds);
     const auto [result, evidence] = measure(options);
     const LatencyPercentiles after = measure_bare_sync(directory_, rounds);
     const double sync_ms = (before.p50_us + after.p50_us) / 2'000;
-    const double acquire_ms = quantile_millis(result.acquire_latency, kP50);
-    const double release_ms = quantile_millis(result.release_latency, kP50);
+    const double acquire_ms = quantile_millis(result.acquire_latency(), kP50);
+    const double release_ms = quantile_millis(result.release_latency(), kP50);
     char note[120];
     std::snprintf(note, sizeof(note), "acquire %.3f, release %.3f ms; fdatasync p50 %.3f ms",
                   acquire_ms, release_ms, sync_ms);
@@ -179,12 +175,12 @@ class LockBench {
     if (!arguments_.wants("lock_hand_over")) {
       return;
     }
-    LockLoadOptions options = load_options(LockProtocol::kResp);
-    options.ports = store_->ports();
+    LockLoadOptions options = load_options(LoadProtocol::kResp);
+    options.plan = loopback_plan(store_->ports(), seconds());
     options.clients = 4;
     options.resources = 1;
     options.shared_percent = 0;
-    options.seconds = arguments_.by_mode(8.0, 1.5, 0.05);
+    options.plan.seconds = arguments_.by_mode(8.0, 1.5, 0.05);
     const auto [result, evidence] = measure(options);
     char note[120];
     std::snprintf(note, sizeof(note), "p50 %.2f ms, %llu hand-overs",
@@ -341,15 +337,15 @@ class LockBench {
   }
 
   Measurement measure_lock_per_client() {
-    LockLoadOptions options = load_options(LockProtocol::kResp);
+    LockLoadOptions options = load_options(LoadProtocol::kResp);
     options.resource_per_client = true;
     options.shared_percent = 0;
-    options.seconds = std::min(options.seconds, 3.0);
+    options.plan.seconds = std::min(options.plan.seconds, 3.0);
     const double before = store_->cpu_seconds();
     const auto [result, evidence] = measure(options);
-    return {result.per_second(), quantile_millis(result.operation_latency, kP50),
-            quantile_millis(result.operation_latency, kP99),
-            (store_->cpu_seconds() - before) * 1e6 / static_cast<double>(result.operations),
+    return {result.per_second(), quantile_millis(result.latency(), kP50),
+            quantile_millis(result.latency(), kP99),
+            (store_->cpu_seconds() - before) * 1e6 / static_cast<double>(2 * result.grants),
             evidence};
   }
 
@@ -362,20 +358,18 @@ class LockBench {
     double longest_ms = 0;
     std::string gaps_note = "each:";
     for (int kill = 1; kill <= kills; ++kill) {
-      LockLoadOptions options = load_options(LockProtocol::kResp);
-      options.ports = store_->ports();
-      options.seconds = arguments_.by_mode(5.0, 2.5, 0.1);
-      // Use many locks. The clients of the killed node keep their locks until their leases expire.
-      // With only a few locks, all other clients would block on those, and the result would show
-      // the lease duration instead of the failover time.
+      LockLoadOptions options = load_options(LoadProtocol::kResp);
+      options.plan = loopback_plan(store_->ports(), seconds());
+      options.plan.seconds = arguments_.by_mode(5.0, 2.5, 0.1);
+      // With many locks, the clients wait for the failover, and rarely for each other.
       options.resources = 400;
       options.hold_ms = 2;  // long enough to detect a second holder
       const uint16_t leader = store_->leader_of_name(kDomain);
-      options.inject_fault = [this, leader] { store_->kill_node(leader); };
+      options.plan.inject_fault = [this, leader] { store_->kill_node(leader); };
       const auto [result, evidence] = measure(options);
       last_evidence = evidence;
-      longest_ms = std::max(longest_ms, result.longest_gap_ms);
-      gaps_note += " " + std::to_string(std::lround(result.longest_gap_ms));
+      longest_ms = std::max(longest_ms, result.longest_pause_ms);
+      gaps_note += " " + std::to_string(std::lround(result.longest_pause_ms));
       if (kill < kills) {
         store_->start_node(leader);
       }

@@ -21,7 +21,6 @@ namespace quorate::bench {
 namespace {
 
 constexpr uint32_t kQueueNodes = 3;
-constexpr uint32_t kQueues = 10;
 constexpr size_t kBodyBytes = 1'024;
 constexpr uint32_t kBatchSize = 32;
 constexpr uint32_t kP50Ppm = 500'000;
@@ -35,23 +34,22 @@ class ClientQueueLoad {
     const auto client =
         Client::connect({.nodes = {"127.0.0.1:" + std::to_string(store.leader())}}).value();
     const auto queue_of = [&](uint32_t number) {
-      return Queue(*client, options.name + "-" + std::to_string(number % options.queues));
+      return Queue(*client, options.queues[number % options.queues.size()]);
     };
     for (uint32_t number = 0; number < options.consumers; ++number) {
       (void)consume(queue_of(number)).start();
     }
     std::vector<Pending<bool>> producers;
     for (uint32_t number = 0; number < options.producers; ++number) {
-      producers.push_back(produce(queue_of(number), options.seconds).start());
+      producers.push_back(produce(queue_of(number), options.plan.seconds).start());
     }
     for (Pending<bool>& producer : producers) {
       require(producer.wait().value(), "a message was not accepted");
     }
-    require_acknowledged(store, options, sent_);
+    wait_for("the acknowledgement of all messages", drained_check(store, options.queues));
     require(received_ == sent_, "a message was delivered twice or damaged");
     QueueLoadResult result;
-    result.sent = result.acknowledged = result.delivered = sent_;
-    result.seconds = seconds_between(started_at_, Time::now());
+    result.sent = result.delivered = sent_;
     return result;
   }
 
@@ -116,19 +114,17 @@ class QueueBench {
   [[nodiscard]] QueueLoadOptions http_options() {
     QueueLoadOptions options;
     options.make_protocol = [] { return make_http_protocol(kBodyBytes); };
-    options.name = "run" + std::to_string(++runs_);
-    options.queues = kQueues;
-    options.seconds = arguments_.by_mode(20.0, 2.5, 0.05);
-    options.ports = store_->http_ports();
+    options.queues = numbered_queues("run" + std::to_string(++runs_));
+    options.plan = loopback_plan(store_->http_ports(), arguments_.by_mode(20.0, 2.5, 0.05));
     return options;
   }
   // Clients connect over RESP directly to the leader of their queue, as Redis Cluster clients do.
   [[nodiscard]] QueueLoadOptions resp_options() {
     QueueLoadOptions options = http_options();
     options.make_protocol = [] { return make_resp_protocol(kBodyBytes); };
-    options.ports.clear();
-    for (uint32_t queue = 0; queue < kQueues; ++queue) {
-      options.ports.push_back(store_->leader_of_name(options.name + "-" + std::to_string(queue)));
+    options.plan.target.nodes.clear();
+    for (const std::string& queue : options.queues) {
+      options.plan.target.nodes.push_back({"127.0.0.1", store_->leader_of_name(queue)});
     }
     return options;
   }
@@ -137,7 +133,7 @@ class QueueBench {
     const double before = store_->cpu_seconds();
     QueueLoadResult result = run_queue_load(options);
     server_cpu_us_ = (store_->cpu_seconds() - before) * 1e6 /
-                     static_cast<double>(std::max<uint64_t>(result.acknowledged, 1));
+                     static_cast<double>(std::max<uint64_t>(result.delivered, 1));
     return result;
   }
 
@@ -166,10 +162,10 @@ class QueueBench {
     std::snprintf(text, sizeof(text),
                   "send p50 %.2f p99 %.2f ms; from send to consumer p50 %.2f p99 %.2f ms; servers' "
                   "CPU %.0f us per message",
-                  quantile_millis(result.enqueue_latency, kP50Ppm),
-                  quantile_millis(result.enqueue_latency, kP99Ppm),
-                  quantile_millis(result.delivery_latency, kP50Ppm),
-                  quantile_millis(result.delivery_latency, kP99Ppm), server_cpu_us_);
+                  quantile_millis(result.latency_of(QueueLoadResult::kEnqueue), kP50Ppm),
+                  quantile_millis(result.latency_of(QueueLoadResult::kEnqueue), kP99Ppm),
+                  quantile_millis(result.latency_of(QueueLoadResult::kDeliver), kP50Ppm),
+                  quantile_millis(result.latency_of(QueueLoadResult::kDeliver), kP99Ppm), server_cpu_us_);
     return text;
   }
 
@@ -216,12 +212,14 @@ class QueueBench {
   void measure_cost(const QuorateStore& store, CostRow& row) {
     QueueLoadOptions options =
         row.consume_mode == ConsumeMode::kCombinedAckAtLeader ? resp_options() : http_options();
-    options.seconds = arguments_.by_mode(5.0, 1, 0.05);
-    options.store = &store;
+    options.plan.seconds = arguments_.by_mode(5.0, 1, 0.05);
+    options.is_drained = drained_check(store, options.queues);
     if (row.consume_mode == ConsumeMode::kCombinedAckAtLeader) {
-      std::ranges::transform(options.ports, options.ports.begin(), QuorateStore::http_port_of);
+      for (Address& node : options.plan.target.nodes) {
+        node.port = QuorateStore::http_port_of(node.port);
+      }
     } else {
-      options.ports = store.http_ports();
+      options.plan = loopback_plan(store.http_ports(), options.plan.seconds);
     }
     if (row.consume_mode != ConsumeMode::kSeparateAck) {
       options.make_protocol = [] { return make_combined_http_protocol(kBodyBytes); };
@@ -252,11 +250,11 @@ class QueueBench {
       return;
     }
     QueueLoadOptions options = http_options();
-    options.per_second = kRate;
-    options.seconds = arguments_.by_mode(10.0, 2, 0.05);
+    options.plan.per_second = kRate;
+    options.plan.seconds = arguments_.by_mode(10.0, 2, 0.05);
     options.backlog = arguments_.by_mode(500, 500, 150);
     const QueueLoadResult with_backlog = run_without_faults(options);
-    options.name += "-waiting";
+    options.queues = http_options().queues;
     options.backlog = 0;
     const QueueLoadResult without_backlog = run_without_faults(options);
     const WorkloadEvidence evidence("messages delivered",
@@ -270,11 +268,11 @@ class QueueBench {
                    BetterDirection::kLower, note},
                   evidence);
     };
-    add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", with_backlog.enqueue_latency, 1);
+    add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", with_backlog.latency_of(QueueLoadResult::kEnqueue), 1);
     add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, from a non-empty queue",
-        with_backlog.dequeue_latency, 1);
+        with_backlog.latency_of(QueueLoadResult::kDequeue), 1);
     add("queue_p50_way", "from enqueue to a waiting consumer, p50 at 1,000/s, HTTP",
-        without_backlog.delivery_latency, 2);
+        without_backlog.latency_of(QueueLoadResult::kDeliver), 2);
   }
 
   // RabbitMQ and NATS get the same batched workload, each over its own protocol. Like Quorate, they
@@ -320,14 +318,14 @@ class QueueBench {
     load.batch = kBatchSize;
     const QueueLoadResult quorate_result = run_queue_load(load);
     load.make_protocol = make_protocol;
-    load.ports = broker.ports();
+    load.plan = loopback_plan(broker.ports(), load.plan.seconds);
     const QueueLoadResult broker_result = run_queue_load(load);
     char note[200];
     std::snprintf(note, sizeof(note),
                   "%.0f/s against %.0f/s; send p50 %.2f against %.2f ms; theirs: %s",
                   quorate_result.per_second(), broker_result.per_second(),
-                  quantile_millis(quorate_result.enqueue_latency, kP50Ppm),
-                  quantile_millis(broker_result.enqueue_latency, kP50Ppm),
+                  quantile_millis(quorate_result.latency_of(QueueLoadResult::kEnqueue), kP50Ppm),
+                  quantile_millis(broker_result.latency_of(QueueLoadResult::kEnqueue), kP50Ppm),
                   broker_result.evidence().text().c_str());
     report_.add(
         {title.id, str_format("against {}, same run, in batches of up to 32", title.description),
@@ -346,18 +344,19 @@ class QueueBench {
     QueueLoadOptions options = http_options();
     options.use_dedup_ids = true;
     options.lease_seconds = arguments_.by_mode(2, 2, 1);
-    options.seconds = arguments_.by_mode(8.0, 3, 0.1);
-    const uint16_t leader = store_->leader_of_name(options.name + "-0");
-    options.inject_fault = [this, leader] { store_->kill_node(leader); };
+    options.plan.seconds = arguments_.by_mode(8.0, 3, 0.1);
+    const uint16_t leader = store_->leader_of_name(options.queues.front());
+    options.is_drained = drained_check(*store_, options.queues);
+    options.plan.inject_fault = [this, leader] { store_->kill_node(leader); };
     const QueueLoadResult result = run_queue_load(options);
     char note[160];
-    std::snprintf(note, sizeof(note), "%llu messages; %llu delivered again; %llu connections cut",
+    std::snprintf(note, sizeof(note), "%llu messages; %llu delivered again; %llu requests failed",
                   static_cast<unsigned long long>(result.sent),
                   static_cast<unsigned long long>(result.duplicates),
-                  static_cast<unsigned long long>(result.lost_connections));
+                  static_cast<unsigned long long>(result.errors + result.unknown_outcomes));
     report_.add({"queue_killed_gap",
                  "one node killed: recovery (the longest that any one queue delivered nothing)",
-                 result.longest_gap_ms, "ms", 1'000, BetterDirection::kLower, note},
+                 result.longest_pause_ms, "ms", 1'000, BetterDirection::kLower, note},
                 result.evidence());
   }
 
@@ -379,11 +378,10 @@ class QueueBench {
     const QuorateStore store(arguments_, directory_ + "/waiting", 1);
     QueueLoadOptions options;
     options.make_protocol = [] { return make_resp_protocol(kBodyBytes); };
-    options.ports = {store.leader()};
-    options.queues = 1;
+    options.plan = loopback_plan({store.leader()}, 0);
+    options.queues = numbered_queues("bench", 1);
     options.producers = options.consumers = 4;
     options.batch = 256;
-    options.seconds = 0;
     double resident[2] = {};
     options.backlog = initial_messages;
     options.enqueue_only = true;

@@ -17,6 +17,7 @@
 #include "bench/common/http.h"
 #include "bench/common/peers.h"
 #include "bench/common/report.h"
+#include "bench/common/task_load.h"
 
 namespace quorate::bench {
 namespace {
@@ -29,11 +30,6 @@ constexpr const char* kWorkerPool = "default";
 // The bench starts a new run (a named set of tasks) after this many tasks, to stay below the limit
 // of a million tasks per run.
 constexpr uint64_t kTasksPerRun = 250'000;
-// The six fields that follow the id in a task of the original's benchmark.
-constexpr const char* kTaskFields =
-    R"(", "type": "benchmark", "model": "bert-base-uncased", "hardware": "cuda", )"
-    R"("batch_sizes": [1, 2, 4, 8], "priority": 1, )"
-    R"("worker_requirements": {"capabilities": ["cuda"]}})";
 
 std::string task_json(uint64_t number) {
   return R"({"name":"suite/test_)" + std::to_string(number) +
@@ -167,76 +163,55 @@ class RedundancyBench {
 
   // ---- operations of 50 clients -----------------------------------------------------------------
 
-  // Measures the maximum rate and the CPU time of the busiest node, and then the latency at
-  // `paced_rate`. Each run lasts a second, so that opening the connections does not distort it. The
-  // clients are spread over `ports`.
-  [[nodiscard]] std::vector<NamedValue> measure_operation(
-      const std::vector<uint16_t>& ports, const HttpLoadGenerator::RequestFactory& make_request,
-      double paced_rate = kPacedPerSecond) const {
-    RunLength length = {.seconds = 1};
-    if (arguments_.smoke_test) {
-      length = {.operations = kClientCount};
-      paced_rate = kPacedPerSecond;
-    }
-    HttpLoadGenerator clients(kClientCount, make_request);
+  // Measures the maximum rate and the CPU time of the busiest node, and the latency at
+  // `paced_rate`. `load` runs for a second, at the rate that it is given.
+  void measure_operation(const std::string& name, const char* description,
+                         const std::function<LoadStats(double per_second)>& load,
+                         double paced_rate = kPacedPerSecond) {
+    const LoadStats paced = load(arguments_.smoke_test ? kPacedPerSecond : paced_rate);
     std::vector<double> rates;
     uint64_t operations = 0;
     const std::vector<double> cpu_before = store_->cpu_seconds_per_process();
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
-      const LoadRunResult result = run_closed_loop(ports, kClientCount, length, clients);
-      rates.push_back(result.per_second());
-      operations += result.operations;
+      const LoadStats result = load(0);
+      rates.push_back(result.rate_of(result.count()));
+      operations += result.latency().count();
     }
     const double busiest_us = store_->busiest_cpu_seconds(cpu_before) * 1e6;
-    length.per_second = paced_rate;
-    const LoadRunResult paced = run_closed_loop(ports, kClientCount, length, clients);
-    return {{"rate", median(rates), "/s"},
-            {"busiest", busiest_us / static_cast<double>(operations), "us"},
-            {"paced", quantile_millis(paced.latency, 500'000), "ms"}};
-  }
-
-  void measure_operations() {
-    uint64_t number = 0;
-    const std::vector<NamedValue> registered = measure_operation(
-        {leader()}, [&number](size_t) { return registration_request(++number, R"("cuda")"); });
-    report_.add_values(id_prefix_ + "_register", "50 clients register workers", registered,
+    report_.add_values(id_prefix_ + "_" + name, description,
+                       {{"rate", median(rates), "/s"},
+                        {"busiest", busiest_us / static_cast<double>(operations), "us"},
+                        {"paced", quantile_millis(paced.latency(), 500'000), "ms"}},
                        verify_workers(*store_));
-    measure_status_updates();
-    uint64_t& tasks = tasks_by_run_["tasks"];
-    const auto submit = [&tasks](size_t) {
-      return http_request("POST", "/api/tasks/submit",
-                          R"({"task_id": "task-)" + std::to_string(tasks++) + kTaskFields);
-    };
-    add("submit", "50 clients submit tasks", measure_operation({leader()}, submit));
-    const auto query = [&](size_t) {
-      return http_request(
-          "GET", "/api/tasks/task-" + std::to_string(++number % tasks) + "?consistency=follower");
-    };
-    add("lookup", "50 clients at all nodes query one task each",
-        measure_operation(store_->http_ports(), query));
-    const auto list = [](size_t) {
-      return http_request("GET", "/api/tasks?limit=1000&consistency=follower");
-    };
-    add("full_list", "50 clients at all nodes list 1,000 tasks of seven fields",
-        measure_operation(store_->http_ports(), list, kPacedListsPerSecond));
   }
 
-  void measure_status_updates() {
-    uint64_t number = 0;
-    // The last status that each client has sent, as JSON.
-    std::map<size_t, std::string> last_status;
-    const std::vector<NamedValue> values = measure_operation({leader()}, [&](size_t client) {
-      last_status[client] = R"("status":"step )" + std::to_string(++number) + "\"";
-      return http_request(
-          "POST", "/api/workers/status",
-          R"({"worker_id":"w)" + std::to_string(client) + "\"," + last_status[client] + "}");
-    });
-    const std::string workers = store_->http_get("/v1/workers");
-    const auto found = std::ranges::count_if(
-        last_status, [&](const auto& entry) { return workers.contains(entry.second); });
-    report_.add_values(
-        id_prefix_ + "_update", "50 clients update the status of workers", values,
-        {"workers with their last status", static_cast<uint64_t>(found), last_status.size()});
+  [[nodiscard]] LoadPlan operation_plan(const std::vector<uint16_t>& ports,
+                                        double per_second) const {
+    LoadPlan plan = loopback_plan(ports, 1, per_second);
+    if (arguments_.smoke_test) {
+      plan.operations_max = kClientCount;
+    }
+    return plan;
+  }
+
+  // TaskLoad checks the work, and ends the process if something is missing.
+  void measure_operations() {
+    TaskLoad tasks({.queried_tasks = arguments_.by_mode(1'000U, 1'000, kClientCount)});
+    const auto load_of = [&](TaskOperation operation, const std::vector<uint16_t>& ports) {
+      return [&, operation, ports](double per_second) {
+        return tasks.run(operation_plan(ports, per_second), operation);
+      };
+    };
+    measure_operation("register", "50 clients register workers",
+                      load_of(TaskOperation::kRegister, {leader()}));
+    measure_operation("update", "50 clients update the status of workers",
+                      load_of(TaskOperation::kUpdate, {leader()}));
+    measure_operation("submit", "50 clients submit tasks",
+                      load_of(TaskOperation::kSubmit, {leader()}));
+    measure_operation("lookup", "50 clients at all nodes query one task each",
+                      load_of(TaskOperation::kQuery, store_->http_ports()));
+    measure_operation("full_list", "50 clients at all nodes list 1,000 tasks of seven fields",
+                      load_of(TaskOperation::kList, store_->http_ports()), kPacedListsPerSecond);
   }
 
   void measure_usage() {

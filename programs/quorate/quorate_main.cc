@@ -89,9 +89,15 @@ bool asks_for_help(std::string_view word) {
 }
 
 quorate::cli::ExitCode run_bench(const Args& words, quorate::cli::ConsoleIo& io) {
-  if (std::ranges::any_of(words, asks_for_help)) {
-    std::cout << quorate::cli::bench_help();
-    return quorate::cli::ExitCode::kDone;
+  namespace cli = quorate::cli;
+  // Only the help can be shown without that program, which also has the benchmarks of developers.
+  if (words.empty() || (words[0] != "dev" && std::ranges::any_of(words, asks_for_help))) {
+    Args topic = {"help"};
+    if (const auto name = std::ranges::find_if_not(words, asks_for_help); name != words.end()) {
+      topic.push_back(*name);
+    }
+    return cli::run_command("bench", cli::kBenchIntro, cli::kBenchCommands,
+                            words.empty() ? words : topic, io);
   }
   return quorate::cli::exec_program(
       {"quorate-bench", "the bench program", "./dev build bench", "quorate"}, words, io);
@@ -202,16 +208,7 @@ std::vector<TopLevelCommand> node_commands() {
            {},
            {{"verify", "verify the hash chain of the log"}},
            {{"--after", "chain hash of the preceding log"},
-            {"--contains", "a chain hash that the log must contain"}}},
-          {"bench",
-           "run benchmarks on this host",
-           run_client<run_bench>,
-           {},
-           quorate::cli::completion_words(quorate::cli::kBenchmarks),
-           {{"--quick", "finish within 40 seconds"},
-            {"--json", "also write a JSON file"},
-            {"--only", "select measurements by ID prefix"},
-            {"--dir", "where the nodes keep their data"}}}};
+            {"--contains", "a chain hash that the log must contain"}}}};
 }
 
 std::vector<TopLevelCommand> admin_commands() {
@@ -225,6 +222,8 @@ std::vector<TopLevelCommand> admin_commands() {
        {},
        {},
        cli::completion_flags(cli::top_flags())},
+      {"bench", "measure a cluster, and write a report with plots", run_client<run_bench>,
+       cli::kBenchCommands},
       {"backup", "back up a running cluster", run_client<cli::backup_main>, cli::backup_commands()},
       {"restore",
        "restore a backup, or an archive to any point in time",
