@@ -37,7 +37,7 @@ constexpr DeveloperBenchmark kDeveloperBenchmarks[] = {
      run_services},
     {{"redundancy", "", "the task service on clusters of 1 to 5 nodes; 5 minutes"}, run_redundancy},
     {{"regions", "", "nodes that are 2 to 300 ms apart; 10 minutes"}, run_regions},
-    {{"scale", "", "the capacity of 3 to 9 nodes; 50 idle nodes; 3 minutes"}, run_scale}};
+    {{"idle", "", "the CPU time of 50 idle nodes; 1 minute"}, run_idle}};
 
 std::string developer_help() {
   std::vector<cli::Subcommand> names;

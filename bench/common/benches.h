@@ -19,6 +19,6 @@ namespace quorate::bench {
 [[nodiscard]] int run_redundancy(const Arguments& arguments);
 [[nodiscard]] int run_services(const Arguments& arguments);
 [[nodiscard]] int run_regions(const Arguments& arguments);
-[[nodiscard]] int run_scale(const Arguments& arguments);
+[[nodiscard]] int run_idle(const Arguments& arguments);
 
 }  // namespace quorate::bench

@@ -145,6 +145,38 @@ def test_a_worker_keeps_its_lease_while_it_reports_crashes_to_a_paused_node(
         keep(cluster)
 
 
+@pytest.mark.soak  # it measures a time
+def test_the_job_of_a_dead_worker_resumes_within_two_seconds_while_the_first_node_is_paused(
+    tmp_path, directory, keep
+):
+    script = """
+        CREATE TABLE input (n BIGINT) WITH (connector = 'queue');
+        CREATE TABLE output (n BIGINT) WITH (connector = 'keys');
+        INSERT INTO output SELECT n FROM input;"""
+    with Cluster(directory) as cluster, Workers(cluster.start(), tmp_path) as workers:
+        with Client(f"127.0.0.1:{cluster.nodes[2].http}", timeout=60) as db:
+
+            def pass_record(number):
+                db.queue("input").produce(json.dumps({"n": number}))
+                wait_until(lambda: db.exists(f"output:{number}"))
+
+            workers.start()
+            submit(cluster, tmp_path, "copy", script)
+            pass_record(1)
+            workers.start()
+            cluster.nodes[1].pause()
+            time.sleep(8)  # both workers have left the paused node by then
+            pass_record(2)
+            send(processes_of(workers.running[0]), signal.SIGKILL)
+            killed_at = time.monotonic()
+            pass_record(3)
+            took = time.monotonic() - killed_at
+        print(f"the job resumed after {took:.1f} s")
+        assert took < 2
+        cluster.nodes[1].resume()
+        keep(cluster)
+
+
 def test_a_stale_job_process_cannot_corrupt_the_output_file_of_its_successor(
     tmp_path, directory, keep
 ):

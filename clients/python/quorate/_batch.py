@@ -38,13 +38,14 @@ class Batch[T]:
         """Returns the call for all parts."""
         self.is_open, first = False, self._first
         if len(self.parts) == 1:
-            return Call(
+            single: Call[list[T | None]] = Call(
                 first.method,
                 first.path,
                 first.body,
                 first.headers,
                 parse=lambda response: [first.parse(response)],
-            ).at(first.home)
+            )
+            return single.at(first.home)
         call = merge(self.parts)
         call.may_split = True
         return call

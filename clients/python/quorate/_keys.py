@@ -375,8 +375,8 @@ def first_key(body: Mapping[str, Any]) -> bytes:
     """Returns the key that decides where a request goes. All keys of a transaction or a batch are
     usually in one partition."""
     for field in ("keys", "items", "compare", "then", "else"):
-        if body.get(field):
-            return first_key(body[field][0])
+        if rows := body.get(field):
+            return to_bytes(rows[0]) if isinstance(rows[0], str) else first_key(rows[0])
     return get_bytes(body, "key") or get_bytes(body, "name") or get_bytes(body, "prefix") or b""
 
 
