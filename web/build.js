@@ -94,6 +94,15 @@ function write(result) {
   for (const [name, contents] of files) writeFileSync(join(dist, name), contents)
 }
 
+// The page of `quorate bench --report` is one file, which quorate-bench fills with its results.
+async function writeReport() {
+  const { outputFiles, metafile } = await esbuild.build({ ...options, entryPoints: ['report/main.tsx'], splitting: false, format: 'iife' })
+  const output = (extension) => outputFiles.find((file) => file.path.endsWith(extension)).text.trim()
+  const parts = { style: output('.css'), script: output('.js'), licences: licences(metafile) }
+  const template = readFileSync(join(root, 'report/index.html'), 'utf8')
+  writeFileSync(join(root, '../bench/measure/gen/report.html'), template.replace(/<!-- (style|script|licences) -->/g, (_, name) => parts[name]))
+}
+
 if (watch) {
   const plugin = {
     name: 'write',
@@ -104,4 +113,5 @@ if (watch) {
   await (await esbuild.context({ ...options, plugins: [plugin] })).watch()
 } else {
   write(await esbuild.build(options))
+  await writeReport()
 }

@@ -183,9 +183,10 @@ class ServicesBench {
       return json_number(store_.http_get("/v1/locks:stats"), "grants");
     };
     const uint64_t before = grants();
-    const LockLoadResult result = run_lock_load({.plan = loopback_plan(ports_, seconds_, per_second),
-                                                 .protocol = LoadProtocol::kHttp,
-                                                 .name = "run" + std::to_string(++runs_)});
+    const LockLoadResult result =
+        run_lock_load({.plan = loopback_plan(ports_, seconds_, per_second),
+                       .protocol = LoadProtocol::kHttp,
+                       .name = "run" + std::to_string(++runs_)});
     const auto verify = [=] {
       return WorkloadEvidence("grants that the cluster has counted",
                               std::min(grants() - before, result.grants), result.grants);
@@ -217,9 +218,11 @@ class ServicesBench {
     }
     const QueueLoadResult result = run_queue_load(options);
     LoadMeasurement measurement{result.operations[QueueLoadResult::kDeliver].count, result.seconds,
-                                result.latency_of(QueueLoadResult::kEnqueue), [result] { return result.evidence(); }};
+                                result.latency_of(QueueLoadResult::kEnqueue),
+                                [result] { return result.evidence(); }};
     if (options.backlog > 0) {
-      measurement.details.push_back({"dequeue", mean_millis(result.latency_of(QueueLoadResult::kDequeue)), "ms"});
+      measurement.details.push_back(
+          {"dequeue", mean_millis(result.latency_of(QueueLoadResult::kDequeue)), "ms"});
     }
     return measurement;
   }

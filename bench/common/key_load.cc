@@ -33,7 +33,9 @@ KeyLoad::KeyLoad(KeyLoadOptions options)
       written_keys_(read_keys_),
       current_writes_(options_.keys, {{kNoValue, 0}}) {}
 
-std::string KeyLoad::key_name(size_t key) const { return options_.key_prefix + std::to_string(key); }
+std::string KeyLoad::key_name(size_t key) const {
+  return options_.key_prefix + std::to_string(key);
+}
 
 std::string KeyLoad::initial_value(size_t key) {
   current_writes_[key] = {{kInitialValue, 0}};
@@ -99,9 +101,10 @@ Async<> KeyLoad::read_remaining(LoadDriver& driver, LoadClient& client, std::vec
 
 Async<> KeyLoad::read(LoadDriver& driver, LoadClient& client, size_t key) {
   const std::string name = key_name(key);
-  const std::string request = options_.protocol == LoadProtocol::kHttp
-                                  ? http_request("GET", "/v1/caches/" + options_.keyspace + "/" + name)
-                                  : encode_command({"GET", name});
+  const std::string request =
+      options_.protocol == LoadProtocol::kHttp
+          ? http_request("GET", "/v1/caches/" + options_.keyspace + "/" + name)
+          : encode_command({"GET", name});
   const std::vector<Write> current = current_writes_[key];
   const uint64_t sent_at = clock_;
   const std::string_view response = co_await client.call_until_ok(
@@ -127,7 +130,8 @@ Async<> KeyLoad::write(LoadClient& client, size_t key) {
             : encode_command({"SET", name, value_of(key, number)});
     if (co_await client.call({.bytes = request, .slot = slot_of(name)})) {
       std::ranges::find(current, number, &Write::number)->acknowledged_at = ++clock_;
-      std::erase_if(current, [number](const Write& other) { return other.acknowledged_at < number; });
+      std::erase_if(current,
+                    [number](const Write& other) { return other.acknowledged_at < number; });
       co_return;
     }
   }

@@ -21,12 +21,12 @@ namespace quorate::bench {
 
 inline constexpr size_t kCacheCapacity = 1'000;  // the entries of each node in the MESI report
 inline constexpr uint64_t kCacheReadsPercent = 80;
-inline constexpr size_t kValueBytesMin = 16;     // for the numbers at the start of a value
+inline constexpr size_t kValueBytesMin = 16;  // for the numbers at the start of a value
 
 // The defaults are the cache load of the MESI report.
 struct KeyLoadOptions {
   LoadProtocol protocol = LoadProtocol::kHttp;  // HTTP uses the cache, and RESP uses SET and GET
-  std::string keyspace = "default";  // over RESP, the login of the target must select it
+  std::string keyspace = "default";             // over RESP, the login of the target must select it
   std::string key_prefix = "key-";
   uint32_t clients = 200;
   uint32_t keys = 10'000;

@@ -73,8 +73,8 @@ Async<std::optional<std::string_view>> LoadClient::call(LoadRequest request) {
   }
   if (const std::string_view error = find_error(request.accepts_not_found); !error.empty()) {
     // A part of a pipeline may have succeeded.
-    const bool is_unknown = error.starts_with("-UNKNOWN") || error.contains("unknown_outcome") ||
-                            request.responses > 1;
+    const bool is_unknown =
+        error.starts_with("-UNKNOWN") || error.contains("unknown_outcome") || request.responses > 1;
     if (dialect_.response_size) {
       connection().close({});  // the responses to earlier requests may still follow
     }
@@ -274,9 +274,13 @@ LoadClient& LoadDriver::add_client(size_t home_node, ClientDialect dialect) {
   return clients_.emplace_back(*this, home_node % nodes_.size(), std::move(dialect));
 }
 
-void LoadDriver::spawn(Async<> coroutine) { coroutines_.push_back(run_to_end(std::move(coroutine))); }
+void LoadDriver::spawn(Async<> coroutine) {
+  coroutines_.push_back(run_to_end(std::move(coroutine)));
+}
 
-void LoadDriver::spawn_background(Async<> coroutine) { coroutines_.push_back(std::move(coroutine)); }
+void LoadDriver::spawn_background(Async<> coroutine) {
+  coroutines_.push_back(std::move(coroutine));
+}
 
 Async<> LoadDriver::run_to_end(Async<> coroutine) {
   ++unfinished_;
@@ -337,7 +341,8 @@ void LoadDriver::poll() {
   const timespec timeout = {0, static_cast<long>(nanos_between(before, wake_at))};
   const int count = epoll_pwait2(epoll_.get(), events.data(), events.size(), &timeout, nullptr);
   idle_seconds_ += seconds_between(before, Time::now());
-  for (const epoll_event& event : std::span(events).first(static_cast<size_t>(std::max(count, 0)))) {
+  for (const epoll_event& event :
+       std::span(events).first(static_cast<size_t>(std::max(count, 0)))) {
     auto& connection = *static_cast<LoadConnection*>(event.data.ptr);
     connection.handle_events(event.events);
     connection.on_change();

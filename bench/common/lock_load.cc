@@ -91,7 +91,8 @@ class LockLoad {
       handoff_latency_.record(nanos_between(resource.released_at, Time::now()));
     }
     if (resource.writers > 0 || (!is_shared && resource.readers > 0)) {
-      driver_.add_check(false, str_format("the lock {} had two conflicting holders", resource.name));
+      driver_.add_check(false,
+                        str_format("the lock {} had two conflicting holders", resource.name));
     }
     uint32_t& holders = is_shared ? resource.readers : resource.writers;
     ++holders;
@@ -137,9 +138,10 @@ class LockLoad {
 
   Async<> close_owner(LoadClient& client, AbandonedOwner owner) {
     const std::string domain = domain_of(*owner.resource);
-    const std::string request = options_.protocol == LoadProtocol::kResp
-                                    ? str_format("LOCK.CLOSE {}{}\r\n", owner.name, domain)
-                                    : http_request("DELETE", "/v1/lock-owners/" + owner.name + domain);
+    const std::string request =
+        options_.protocol == LoadProtocol::kResp
+            ? str_format("LOCK.CLOSE {}{}\r\n", owner.name, domain)
+            : http_request("DELETE", "/v1/lock-owners/" + owner.name + domain);
     co_await client.call_until_ok(
         {.bytes = request, .slot = owner.resource->slot, .accepts_not_found = true});
   }

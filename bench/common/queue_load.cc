@@ -178,11 +178,11 @@ class QueueLoad {
       append_consume(worker);
     }
     worker.awaited = RequestKind::kAcknowledge;
-    const std::optional<std::string_view> response = co_await worker.client->call(
-        {.bytes = worker.request,
-         .slot = worker.slot,
-         .responses = protocol.confirms_acks() ? 1U : 0U});
-    co_return is_pipelined && response.has_value();
+    const std::optional<std::string_view> response =
+        co_await worker.client->call({.bytes = worker.request,
+                                      .slot = worker.slot,
+                                      .responses = protocol.confirms_acks() ? 1U : 0U});
+    co_return is_pipelined&& response.has_value();
   }
 
   void append_consume(QueueClient& worker) {

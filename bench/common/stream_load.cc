@@ -127,7 +127,8 @@ class StreamLoad {
     if (number >= next_number() || number % kFilteredEvery == 0 || doubled != 2 * signed_number) {
       return driver_.add_check(false, str_format("the result of record {} is wrong", number));
     }
-    if (number < first_number_ || std::exchange(records_[number - first_number_].has_result, true)) {
+    if (number < first_number_ ||
+        std::exchange(records_[number - first_number_].has_result, true)) {
       return driver_.add_check(false, str_format("record {} has two results", number));
     }
     newest_result_ = std::max(newest_result_, number);

@@ -85,7 +85,8 @@ Async<> TaskLoad::register_worker(LoadClient& client, size_t worker) {
 }
 
 Async<> TaskLoad::submit(LoadClient& client) {
-  if (runs_.empty() || (runs_.back().started == kTasksPerSubmittedRun && !uses_coordinator_routes())) {
+  if (runs_.empty() ||
+      (runs_.back().started == kTasksPerSubmittedRun && !uses_coordinator_routes())) {
     runs_.push_back(
         {uses_coordinator_routes() ? "tasks" : str_format("{}-{}", pool(), started_runs_++)});
   }
@@ -187,8 +188,10 @@ Async<> TaskLoad::check_workers(LoadDriver& driver, LoadClient& client) {
 
 Async<> TaskLoad::check_run(LoadDriver& driver, LoadClient& client, const SubmittedRun& run) {
   const std::string request = http_request("GET", "/v1/runs/" + run.name + "?pool=" + pool());
-  const std::string response(co_await client.call_until_ok(
-      {.bytes = request, .slot = slot_of(pool()), .is_read_only = true, .accepts_not_found = true}));
+  const std::string response(co_await client.call_until_ok({.bytes = request,
+                                                            .slot = slot_of(pool()),
+                                                            .is_read_only = true,
+                                                            .accepts_not_found = true}));
   const uint64_t count = response.starts_with("HTTP/1.1 200") ? json_number(response, "tasks") : 0;
   if (count < run.confirmed || count > run.confirmed + run.failed_attempts) {
     driver.add_check(false, str_format("the run {} has {} tasks, but {} were submitted", run.name,
@@ -196,10 +199,12 @@ Async<> TaskLoad::check_run(LoadDriver& driver, LoadClient& client, const Submit
   }
 }
 
+// A cancelled run ends in steps, and can be deleted only then.
 Async<> TaskLoad::delete_run(LoadClient& client, const std::string& name) {
   const std::string path = "/v1/runs/" + name;
   for (const std::string& request :
        {http_request("POST", path + "/cancel", R"({"pool":")" + pool() + "\"}"),
+        http_request("GET", path + "/end?wait=5s&pool=" + pool()),
         http_request("DELETE", path + "?pool=" + pool())}) {
     co_await client.call_until_ok(
         {.bytes = request, .slot = slot_of(pool()), .accepts_not_found = true});

@@ -105,8 +105,7 @@ class LockBench {
     char text[240];
     std::snprintf(text, sizeof(text),
                   "p50 %.2f p99 %.2f ms; acquire p50 %.2f p99 %.2f, release p50 %.2f p99 %.2f",
-                  quantile_millis(result.latency(), kP50),
-                  quantile_millis(result.latency(), kP99),
+                  quantile_millis(result.latency(), kP50), quantile_millis(result.latency(), kP99),
                   quantile_millis(result.acquire_latency(), kP50),
                   quantile_millis(result.acquire_latency(), kP99),
                   quantile_millis(result.release_latency(), kP50),

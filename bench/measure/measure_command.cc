@@ -126,7 +126,8 @@ class MeasureCommand {
     const std::string identity = cli::get_bytes(*status, "cluster");
     offer_removal(OwnedObjects::find_abandoned(http, identity));
     stop_.emplace();
-    say(str_format("This load will slow the cluster's other clients. It uses only objects whose "
+    say(
+        str_format("This load will slow the cluster's other clients. It uses only objects whose "
                    "names begin with {}, and removes them at the end.",
                    settings_.name));
     return measure(command_.client_options(), *status, identity);
@@ -160,7 +161,8 @@ class MeasureCommand {
     const std::string directory = str_format("{}/quorate-bench-{}", settings_.directory, getpid());
     std::error_code error;
     if (!std::filesystem::create_directories(directory, error)) {
-      return {Code::kInvalidArgument, str_format("cannot create {}: {}", directory, error.message())};
+      return {Code::kInvalidArgument,
+              str_format("cannot create {}: {}", directory, error.message())};
     }
     say("All nodes and the load share this host, so more nodes have no more CPUs or disks.");
     Status status;
@@ -187,10 +189,10 @@ class MeasureCommand {
     client::HttpClient http(options);
     std::optional<ChildProcess> worker;
     if (load_ == "streams" || load_ == "all") {
-      worker.emplace(Words{quorate_program(), "stream", "worker", "--cluster",
-                           Address{"127.0.0.1", leader}.text(), "--checkpoints",
-                           directory + "/checkpoints"},
-                     directory + "/worker.log");
+      worker.emplace(
+          Words{quorate_program(), "stream", "worker", "--cluster",
+                Address{"127.0.0.1", leader}.text(), "--checkpoints", directory + "/checkpoints"},
+          directory + "/worker.log");
       wait_for("the stream worker", [&] {
         return worker->has_exited() || store.http_get("/v1/stream-workers").contains("\"slots\"");
       });
@@ -222,9 +224,9 @@ class MeasureCommand {
                        progress_.show(workload.name, step, progress);
                      }});
       if (const Status removed = objects.remove_all(); !removed.ok()) {
-        return removed.with_message(str_format(
-            "{}\nThe objects of {} are left. To remove them, run: quorate bench clean",
-            removed.message(), settings_.name));
+        return removed.with_message(
+            str_format("{}\nThe objects of {} are left. To remove them, run: quorate bench clean",
+                       removed.message(), settings_.name));
       }
       RETURN_IF_ERROR(measured);
     }

@@ -179,6 +179,7 @@ Status OwnedObjects::remove_tasks() {
   RETURN_IF_ERROR(runs);
   for (const std::string& run : *runs) {
     RETURN_IF_ERROR(remove_one("POST /v1/runs/" + run + "/cancel", {{"pool", name_}}));
+    RETURN_IF_ERROR(remove_one("GET /v1/runs/" + run + "/end" + in_pool + "&wait=1m"));
     RETURN_IF_ERROR(remove_one("DELETE /v1/runs/" + run + in_pool));
   }
   return remove_one("DELETE /v1/runs/" + name_ + "-0" + in_pool);
@@ -190,7 +191,14 @@ Status OwnedObjects::remove_stream_job() {
   const StreamLoadOptions streams = {.plan = {}, .name = name_};
   const boost::json::array keys = {streams.input_key(), streams.output_key(),
                                    "{" + streams.output_key() + "}:written"};
-  return remove_one("POST /v1/kv:delete_many", {{"keys", keys}});
+  RETURN_IF_ERROR(remove_one("POST /v1/kv:delete_many", {{"keys", keys}}));
+  // The engine has recorded which job writes the stream. That field is harmless if it stays.
+  std::ignore = http_->call({.method = "POST",
+                             .target = "/v1/redis?keyspace=default",
+                             .body = str_format("HDEL stream/mark/tables \"job/{}/{}/stream/{}\"",
+                                                stream_pool_, name_, streams.output_key()),
+                             .idempotent = true});
+  return Status::success();
 }
 
 Status OwnedObjects::remove_one(std::string_view route, const boost::json::object& body) {

@@ -36,7 +36,8 @@ constexpr OriginalLoad kOriginalLoads[] = {
      "report does not give the number of clients, or say what one query returns.",
      "{}"},
     {"streams", "the stream platform",
-     "The stream platform ran its job in 12 slots between Kafka topics, on four cores with 16 GB of "
+     "The stream platform ran its job in 12 slots between Kafka topics, on four cores with 16 GB "
+     "of "
      "memory. Its consumer did not wait for checkpoints, whereas each result here does.",
      R"({"size":100})"}};
 

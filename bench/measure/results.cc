@@ -47,8 +47,8 @@ JsonObject operation_to_json(const OperationStats& operation, const LoadStats& s
     JsonObject entry = {{"seconds", rounded_for_json(offset_seconds + point.seconds)},
                         {"per_second", std::llround(point.per_second)}};
     if (point.per_second > 0) {
-      entry.insert({{"p50_ms", rounded_for_json(point.p50_ms)},
-                    {"p99_ms", rounded_for_json(point.p99_ms)}});
+      entry.insert(
+          {{"p50_ms", rounded_for_json(point.p50_ms)}, {"p99_ms", rounded_for_json(point.p99_ms)}});
     }
     timeline.push_back(std::move(entry));
   }
@@ -75,7 +75,8 @@ JsonArray warnings_of(const WorkloadResult& result, double fixed_rate) {
   const double busy_share = std::ranges::max(result.steps, {}, &LoadStats::busy_share).busy_share;
   if (busy_share > kBusyGeneratorShare) {
     warnings.emplace_back(
-        str_format("the load generator was busy {:.0f} % of the time, so the cluster may be faster",
+        str_format("the load generator was the bottleneck: it was busy or waiting for a CPU "
+                   "{:.0f} % of the time",
                    100 * std::min(busy_share, 1.0)));
   }
   const bool is_behind = std::ranges::any_of(result.steps, [&](const LoadStats& step) {
@@ -136,11 +137,11 @@ TableRows operation_rows(const boost::json::value& run) {
   for (const boost::json::value& load : run.at("loads").as_array()) {
     for (const boost::json::value& operation : load.at("operations").as_array()) {
       const boost::json::value& latency = operation.at("latency_ms");
-      rows.push_back(
-          {text_at(load, "name"), text_at(operation, "name"),
-           grouped_digits(number_at(operation, "per_second")),
-           format_millis(number_at(latency, "p50")), format_millis(number_at(latency, "p99")),
-           format_millis(number_at(latency, "max"))});
+      rows.push_back({text_at(load, "name"), text_at(operation, "name"),
+                      grouped_digits(number_at(operation, "per_second")),
+                      format_millis(number_at(latency, "p50")),
+                      format_millis(number_at(latency, "p99")),
+                      format_millis(number_at(latency, "max"))});
     }
   }
   return rows;
@@ -198,8 +199,7 @@ class SummaryNotes {
     }
     text += str_format("The longest pause was {}", format_millis(longest_pause_ms_));
     if (elections_ > 0) {
-      text += str_format(", and there {} {}", elections_ == 1 ? "was" : "were",
-                         cli::pluralize(elections_, "leader change"));
+      text += str_format(". Groups elected a leader {}", cli::pluralize(elections_, "time"));
     }
     return text + ".\n" + join(notes_, "");
   }

@@ -127,8 +127,9 @@ Status read_cluster_sizes(const cli::Arguments& arguments, MeasureSettings& sett
   settings.directory = arguments.value("--dir").value_or(".");
   settings.cluster_sizes = parse_cluster_sizes(*sizes);
   if (settings.cluster_sizes.empty()) {
-    return invalid_flag("--cluster-sizes",
-                        str_format("a list of numbers from 1 to {}, such as 1,3,5", kLocalNodesMax));
+    return invalid_flag(
+        "--cluster-sizes",
+        str_format("a list of numbers from 1 to {}, such as 1,3,5", kLocalNodesMax));
   }
   return Status::success();
 }

@@ -14,6 +14,7 @@
 #include "bench/common/queue_load.h"
 #include "bench/common/stream_load.h"
 #include "bench/common/task_load.h"
+#include "bench/measure/results.h"
 #include "programs/cli/requests.h"
 #include "programs/cli/table.h"
 
@@ -143,8 +144,8 @@ Result<LoadTarget> prepare_keys(const WorkloadContext& context, const KeyLoadOpt
 
 WorkloadResult describe_keys(const KeyLoadOptions& options, Route route, std::string_view action) {
   WorkloadResult result = {
-      str_format("{} {} {} of {} bytes.", cli::pluralize(options.clients, "client"), action,
-                 cli::pluralize(options.keys, "key"), options.value_bytes),
+      str_format("{} {} {} keys of {} bytes.", cli::pluralize(options.clients, "client"), action,
+                 grouped_digits(options.keys), options.value_bytes),
       settings_of(options.clients, route)};
   result.settings.insert({{"objects", options.keys}, {"size", options.value_bytes}});
   return result;
@@ -310,14 +311,13 @@ Result<WorkloadResult> measure_queues(const WorkloadContext& context) {
       .lease_seconds = static_cast<uint32_t>(std::ceil(target->timeout_seconds)),
       .backlog_max = kStoredBytesMax / std::max(bytes, 1'024U),
       .is_drained = [&] { return are_queues_empty(context.http, *queues); }};
-  WorkloadResult result = {
-      str_format("{} and {} use {} with messages of {} bytes.",
-                 cli::pluralize(producers, "producer"),
-                 cli::pluralize(options.consumers, "consumer"), cli::pluralize(count, "queue"),
-                 bytes),
-      settings_of(clients, route_of(context)),
-      {run_queue_load(options)},
-      {"deliver"}};
+  WorkloadResult result = {str_format("{} and {} use {} with messages of {} bytes.",
+                                      cli::pluralize(producers, "producer"),
+                                      cli::pluralize(options.consumers, "consumer"),
+                                      cli::pluralize(count, "queue"), bytes),
+                           settings_of(clients, route_of(context)),
+                           {run_queue_load(options)},
+                           {"deliver"}};
   result.settings.insert({{"objects", count}, {"size", bytes}});
   return result;
 }
@@ -338,7 +338,8 @@ Result<WorkloadResult> measure_tasks(const WorkloadContext& context) {
                  "single tasks with the consistency '{}'.",
                  cli::pluralize(options.clients, "client"), options.consistency),
       settings_of(options.clients, route_of(context))};
-  result.settings.insert({{"objects", options.queried_tasks}, {"consistency", options.consistency}});
+  result.settings.insert(
+      {{"objects", options.queried_tasks}, {"consistency", options.consistency}});
   TaskLoad load(options);
   for (size_t at = 0; at < std::size(kTaskOperationNames); ++at) {
     const char* const step = kTaskOperationNames[at];

@@ -43,12 +43,12 @@ PR_SET_CHILD_SUBREAPER = 36
 
 
 def bench(*words):
-    """Returns a step that runs `quorate bench` with these arguments."""
+    """Returns a step that runs `./dev bench` with these arguments."""
 
     def run(directory, quick):
         report = directory / "report.json"
         subprocess.run(
-            [BINARY, "bench", *words, *["--quick"] * quick, "--dir", directory, "--json", report],
+            [BINARY, "bench", "dev", *words, *["--quick"] * quick, "--dir", directory, "--json", report],
             check=True,
         )
         return {row["id"]: row["value"] for row in json.loads(report.read_text())["rows"]}

@@ -165,7 +165,8 @@ class QueueBench {
                   quantile_millis(result.latency_of(QueueLoadResult::kEnqueue), kP50Ppm),
                   quantile_millis(result.latency_of(QueueLoadResult::kEnqueue), kP99Ppm),
                   quantile_millis(result.latency_of(QueueLoadResult::kDeliver), kP50Ppm),
-                  quantile_millis(result.latency_of(QueueLoadResult::kDeliver), kP99Ppm), server_cpu_us_);
+                  quantile_millis(result.latency_of(QueueLoadResult::kDeliver), kP99Ppm),
+                  server_cpu_us_);
     return text;
   }
 
@@ -268,7 +269,8 @@ class QueueBench {
                    BetterDirection::kLower, note},
                   evidence);
     };
-    add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", with_backlog.latency_of(QueueLoadResult::kEnqueue), 1);
+    add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP",
+        with_backlog.latency_of(QueueLoadResult::kEnqueue), 1);
     add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, from a non-empty queue",
         with_backlog.latency_of(QueueLoadResult::kDequeue), 1);
     add("queue_p50_way", "from enqueue to a waiting consumer, p50 at 1,000/s, HTTP",

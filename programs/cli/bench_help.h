@@ -45,16 +45,17 @@ inline constexpr FlagSpec kSizes = {
 inline constexpr FlagSpec kDirectory = {
     "--dir", "PATH", "where temporary clusters keep their data (default: the current directory)"};
 
-inline constexpr FlagSpec kKeys[] = {kDuration, kWarmUp, kClients, kRate,       kSize,
-                                     kObjects,  kOnly,   kRoute,   kPartitions, kPrefix,
+inline constexpr FlagSpec kKeys[] = {kDuration, kWarmUp, kClients,  kRate,       kSize,
+                                     kObjects,  kOnly,   kRoute,    kPartitions, kPrefix,
                                      kReport,   kSizes,  kDirectory};
 inline constexpr FlagSpec kLocks[] = {kDuration,   kWarmUp, kClients, kRate,  kObjects,  kRoute,
                                       kPartitions, kPrefix, kReport,  kSizes, kDirectory};
 inline constexpr FlagSpec kQueuesAndCache[] = {kDuration, kWarmUp,  kClients, kRate,
                                                kSize,     kObjects, kRoute,   kPartitions,
                                                kPrefix,   kReport,  kSizes,   kDirectory};
-inline constexpr FlagSpec kTasks[] = {kDuration, kWarmUp,      kClients, kRate,   kObjects, kOnly,
-                                      kRoute,    kConsistency, kPrefix,  kReport, kSizes,   kDirectory};
+inline constexpr FlagSpec kTasks[] = {kDuration, kWarmUp, kClients, kRate,
+                                      kObjects,  kOnly,   kRoute,   kConsistency,
+                                      kPrefix,   kReport, kSizes,   kDirectory};
 inline constexpr FlagSpec kStreams[] = {kDuration, kWarmUp, kClients, kRate,  kSize,     kRoute,
                                         kPool,     kPrefix, kReport,  kSizes, kDirectory};
 inline constexpr FlagSpec kAll[] = {kDuration, kWarmUp,     kClients,     kRate, kSize,
@@ -114,7 +115,9 @@ inline constexpr Command kBenchCommands[] = {
      "loads that have it.\n\n"
      "  quorate bench all --report cluster.html\n",
      bench_flags::kAll},
-    {"clean", "", "remove the objects of runs that were killed",
+    {"clean",
+     "",
+     "remove the objects of runs that were killed",
      "It knows only the runs that you have started on this host, and skips those that are still "
      "running.\n\n"
      "  quorate bench clean\n",
