@@ -3,7 +3,6 @@
 #include "quorate/client.h"
 
 #include "clients/cpp/core.h"
-#include "verb/workers.h"
 
 namespace quorate {
 namespace {
@@ -38,7 +37,7 @@ wire::WriteTarget target_of(const std::vector<std::string>& words, std::string_v
     return {option_of(words, "DOMAIN", "0"), wire::kFirstObjectSlot};
   }
   if (command.starts_with("STREAM.")) {
-    return {option_of(words, "POOL", verb::kDefaultPool), wire::kFirstObjectSlot};
+    return {option_of(words, "POOL", "default"), wire::kFirstObjectSlot};
   }
   return {key};
 }
