@@ -22,15 +22,14 @@ bool is_idempotency_key_expired(const Status& status) {
 Result<LockBackend::AcquireOutcome> LockBackend::query_outcome(const AcquireRequest& request,
                                                                CallerKind caller) {
   std::map<std::string, OwnerLocks::HeldLock> held;
+  uint64_t ticket = 0;  // if the locks are held, it belongs to the wait of another thread
   for (bool more = true; more;) {
     Result<OwnerLocks> page = read_owner(held.empty() ? "" : held.rbegin()->first, caller);
     if (page.status().code() == Code::kNotFound) {
       return AcquireOutcome();
     }
     RETURN_IF_ERROR(page);
-    if (page->ticket != 0) {
-      return AcquireOutcome{.ticket = page->ticket};
-    }
+    ticket = std::max(ticket, page->ticket);
     more = !page->held.empty();
     held.merge(page->held);
   }
@@ -38,7 +37,7 @@ Result<LockBackend::AcquireOutcome> LockBackend::query_outcome(const AcquireRequ
   for (const RequestedLock& item : request.items) {
     const OwnerLocks::HeldLock& hold = held[item.name];
     if (request.is_upgrade ? !hold.is_exclusive : hold.count <= item.prior_holds) {
-      return AcquireOutcome();
+      return AcquireOutcome{.ticket = ticket};
     }
     outcome.token = std::max(outcome.token, hold.token);
   }

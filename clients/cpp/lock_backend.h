@@ -216,14 +216,22 @@ class VerbLockBackend : public LockBackend {
       return 0;
     }
     // The request was no longer queued, so it could not be cancelled. Check whether it was granted.
-    const auto to_granted_token = [ticket](const lock::WaitStatus& wait) -> uint64_t {
-      const bool is_granted = wait.ticket == ticket && wait.state == lock::WaitState::kGranted;
-      if (!is_granted) {
-        return 0;
+    const auto to_token = [ticket](const lock::WaitStatus& wait) -> std::optional<uint64_t> {
+      if (wait.ticket != ticket) {
+        return std::nullopt;
       }
-      return wait.token.value();
+      return wait.state == lock::WaitState::kGranted ? wait.token.value() : 0;
     };
-    return send(lock::GetWait{owner_ref()}, to_granted_token, CallerKind::kReleaser);
+    const Result<std::optional<uint64_t>> token =
+        send(lock::GetWait{owner_ref()}, to_token, CallerKind::kReleaser);
+    RETURN_IF_ERROR(token);
+    if (token->has_value()) {
+      return **token;
+    }
+    // The cluster keeps only the last wait of an owner, and another thread has begun a new one.
+    const Result<AcquireOutcome> derived = query_outcome(request, CallerKind::kReleaser);
+    RETURN_IF_ERROR(derived);
+    return derived->token;
   }
   Result<uint64_t> downgrade(const std::string& name) override {
     return send(lock::Downgrade{owner_ref(), name},

@@ -41,5 +41,37 @@ TEST(pending_releases, a_release_that_is_refused_as_overloaded_stays_pending) {
   EXPECT_TRUE(releases.flush());
 }
 
+// The wait with ticket 5 has been granted, and another thread now waits with ticket 6.
+class ReplacedWaitBackend final : public locks::VerbLockBackend<ReplacedWaitBackend> {
+ public:
+  ReplacedWaitBackend() : VerbLockBackend({.owner = "a"}) {}
+
+  Result<uint64_t> acquire(locks::AcquireRequest&, const ShouldGiveUp&) override { return 0; }
+  Result<locks::OwnerLocks> read_owner(const std::string& after, locks::CallerKind) override {
+    locks::OwnerLocks page;
+    page.ticket = 6;
+    if (after.empty()) {
+      page.held["x"].count = 1;
+      page.held["x"].token = 9;
+    }
+    return page;
+  }
+  template <class T, class V, class Convert>
+  Result<T> call(const V&, locks::CallerKind, const locks::IdempotencyKey&, Convert convert) {
+    typename V::Answer answer = {};
+    if constexpr (std::is_same_v<V, service::lock::Acquire>) {
+      answer.granted = false;
+      answer.ticket = service::lock::Ticket(5);
+    } else if constexpr (std::is_same_v<V, service::lock::GetWait>) {
+      answer.ticket = service::lock::Ticket(6);
+    }
+    return convert(answer);
+  }
+};
+
+TEST(pending_releases, a_grant_is_found_although_another_thread_has_replaced_its_wait) {
+  EXPECT_EQ(ReplacedWaitBackend().cancel_acquire({.items = {{.name = "x"}}}).value(), 9u);
+}
+
 }  // namespace
 }  // namespace quorate

@@ -285,6 +285,11 @@ def test_the_sync_and_async_clients_support_tls_and_authentication(directory, tm
             assert next(changes).kind == "ready"
             changes.close()
         run(work(address))
+        # The certificate does not name the first address, although it leads to the same node.
+        both = f"{address.replace('127.0.0.1', '127.1')},{address}"
+        run(work(both))
+        with quorate.Client(both, token="r" * 48, timeout=30, **certs) as db:
+            assert db.exists("tls")
         with quorate.Client(address, timeout=5, **certs) as db:
             with pytest.raises(quorate.Unauthenticated):
                 db.get("tls")
