@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Measures what a cluster gains when it grows from 3 to 5, 7 and 9 nodes, with an emulated core for
-each node. Valkey Cluster is the control. It takes about ten minutes, and the host should be idle.
+each node. Valkey Cluster is the control. It takes about eleven minutes, and the host should be idle.
 """
 
 import argparse

@@ -113,6 +113,16 @@ NodeConnection::Settings settings_of(const ClientOptions& options) {
   return settings;
 }
 
+// A discovered address might lead to an unrelated server, which must not get the credentials of a
+// lock session. TLS rules that out.
+Router::Discovery discovery_of(ClientCore::User user, const NodeConnection::Settings& settings) {
+  if (user == ClientCore::User::kClient) {
+    return Router::Discovery::kAlways;
+  }
+  const bool is_safe = settings.tls != nullptr || settings.handshake_commands == 0;
+  return is_safe ? Router::Discovery::kUnlessBalanced : Router::Discovery::kNever;
+}
+
 Status check_client_options(const ClientOptions& options) {
   return first_error({require_positive("timeout", options.timeout),
                       require_positive("read_timeout", options.read_timeout),
@@ -158,12 +168,8 @@ Result<std::unique_ptr<ClientCore>> ClientCore::open(const ClientOptions& option
     RETURN_IF_ERROR(tls);
     settings.tls = *tls;
   }
-  // A discovered address might lead to an unrelated server, which must not get the credentials of a
-  // session. TLS rules that out.
-  const bool may_discover =
-      user == User::kClient || settings.tls != nullptr || settings.handshake_commands == 0;
-  return std::make_unique<ClientCore>(options, user, Router(std::move(seeds), may_discover),
-                                      settings);
+  Router router(std::move(seeds), discovery_of(user, settings));
+  return std::make_unique<ClientCore>(options, user, std::move(router), settings);
 }
 
 ClientCore::ClientCore(const ClientOptions& options, User user, Router router,

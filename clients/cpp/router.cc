@@ -28,11 +28,11 @@ bool is_range(const Reply& range) {
 }  // namespace
 
 // A single seed needs no check, because there is no other node to try.
-Router::Router(std::vector<Address> seeds, bool may_discover)
+Router::Router(std::vector<Address> seeds, Discovery discovery)
     : nodes_(std::move(seeds)),
       health_(nodes_.size(), nodes_.size() == 1 ? Health::kHealthy : Health::kUnknown),
       seed_count_(nodes_.size()),
-      may_discover_(may_discover) {}
+      discovery_(discovery) {}
 
 bool Router::update_slots(const Reply& slots, int first_slot) {
   if (slots.kind != Reply::Kind::kArray || slots.items.empty() ||
@@ -60,9 +60,11 @@ size_t Router::add_node(const Reply& node) {
   }
   const Address address = {node.items[0].text, static_cast<uint16_t>(node.items[1].integer)};
   if (const auto found = std::ranges::find(nodes_, address); found != nodes_.end()) {
-    return static_cast<size_t>(found - nodes_.begin());
+    const auto number = static_cast<size_t>(found - nodes_.begin());
+    is_seed_in_map_ = is_seed_in_map_ || !is_discovered(number);
+    return number;
   }
-  if (!may_discover_ || nodes_.size() >= kNodesMax) {
+  if (discovery_ == Discovery::kNever || nodes_.size() >= kNodesMax) {
     return kNodesMax;
   }
   nodes_.push_back(address);
@@ -71,8 +73,9 @@ size_t Router::add_node(const Reply& node) {
 }
 
 size_t Router::pick_node(int slot, int attempts) {
+  const bool stays_at_balancer = discovery_ == Discovery::kUnlessBalanced && !is_seed_in_map_;
   // The first attempts for one slot all go to the same node, so that calls on a key stay in order.
-  if (attempts == 0 && leaders_.empty()) {
+  if (attempts == 0 && (leaders_.empty() || stays_at_balancer)) {
     return usable_node_from(default_node_);
   }
   if (attempts == 0 && slot >= 0) {

@@ -24,8 +24,15 @@ class Router {
  public:
   static constexpr size_t kNodesMax = 1024;
 
-  // `seeds` are the configured nodes. Without `may_discover`, the router uses no other address.
-  explicit Router(std::vector<Address> seeds, bool may_discover = true);
+  // How the router uses the addresses that are in a slot map, but not among its seeds.
+  enum class Discovery : uint8_t {
+    kAlways,
+    kUnlessBalanced,  // only for failover, if the seeds are load balancers: the map names none
+    kNever,
+  };
+
+  // `seeds` are the configured nodes.
+  explicit Router(std::vector<Address> seeds, Discovery discovery = Discovery::kAlways);
 
   // Updates the slot map from a reply to KV.SLOTS. Returns false and changes nothing if the reply
   // is malformed. `first_slot` is 0 or kFirstObjectSlot.
@@ -58,7 +65,8 @@ class Router {
   std::vector<Address> nodes_;
   std::vector<Health> health_;  // by node number
   const size_t seed_count_;     // the number of configured nodes, which come first
-  const bool may_discover_;
+  const Discovery discovery_;
+  bool is_seed_in_map_ = false;
   size_t default_node_ = 0;  // for calls whose leader is unknown
   // The leader's node number by hash slot; empty until update_slots().
   std::vector<uint16_t> leaders_;

@@ -86,12 +86,24 @@ TEST(wire_router, a_discovered_node_gets_no_call_before_it_has_passed_a_check) {
 }
 
 TEST(wire_router, without_discovery_a_call_goes_to_its_leader_only_if_that_is_a_seed) {
-  Router router(kSeeds, /*may_discover=*/false);
+  Router router(kSeeds, Router::Discovery::kNever);
   ASSERT_TRUE(router.update_slots(array({range(0, 9, "b", 2), range(10, 16383, "c", 3)})));
   pass_checks(router);
   EXPECT_EQ(router.nodes(), kSeeds);
   EXPECT_EQ(router.pick_node(9, 0), 1u);
   EXPECT_EQ(router.pick_node(10, 0), 0u);
+}
+
+TEST(wire_router, a_router_may_stay_at_a_load_balancer_until_that_fails) {
+  Router router({{"a", 1}}, Router::Discovery::kUnlessBalanced);
+  ASSERT_TRUE(router.update_slots(array({range(0, 16383, "c", 3)})));
+  pass_checks(router);
+  EXPECT_EQ(router.pick_node(10, 0), 0u);
+  router.avoid(0);
+  EXPECT_EQ(router.pick_node(10, 0), 1u);
+  router.restore(0);
+  ASSERT_TRUE(router.update_slots(array({range(0, 9, "a", 1), range(10, 16383, "c", 3)})));
+  EXPECT_EQ(router.pick_node(10, 0), 1u) << "the seed is a node";
 }
 
 TEST(wire_router, calls_wait_until_one_seed_has_passed_a_check_or_all_have_failed) {
