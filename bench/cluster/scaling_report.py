@@ -99,7 +99,11 @@ def costs_table(results):
 
 def others_table(results):
     work = "nodes' worth of work on the query of one task, with five replicas"
+    direct = [median(results, "direct_queues", size) for size in (9, 3)]
     figures = {
+        "gain of queues with default settings, if three nodes too have clients at the leaders": ratio(
+            *direct
+        ),
         f"{work}: `bounded` reads": median(results, "bounded_reads", 5, "busy_nodes"),
         "the same with `follower` reads, which are never stale": median(
             results, "follower_reads", 5, "busy_nodes"
