@@ -120,7 +120,9 @@ def measure_valkey(options, size):
 def measure_etcd(options, size):
     use_peer("etcd")
     reports = [
-        report_of(BINARY, "bench", "dev", "kv", "--only", "etcd_put64_x", "--dir", options.dir, *size)
+        report_of(
+            BINARY, "bench", "dev", "kv", "--only", "etcd_put64_x", "--dir", options.dir, *size
+        )
         for _ in range(options.runs)
     ]
     return [

@@ -98,7 +98,7 @@ def links_of(page, prose):
 
 def place_of(path):
     """Returns the path in the site. Browsers display a source file only if it is served as text."""
-    if path.suffix in (".md", ".png", ".svg", ".json"):
+    if path.suffix in (".md", ".png", ".svg", ".json") or path.match("docs/*/gen/*.html"):
         return pathlib.Path(MOVED.get(str(path), path))
     return pathlib.Path(
         *(part.lstrip(".") for part in path.parts[:-1]), f"{path.name.lstrip('.')}.txt"

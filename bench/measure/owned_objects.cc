@@ -175,7 +175,8 @@ Status OwnedObjects::remove_tasks() {
   for (const std::string& worker : *workers) {
     RETURN_IF_ERROR(remove_one("DELETE /v1/workers/" + worker + in_pool));
   }
-  const Result<std::vector<std::string>> runs = list_names("GET /v1/runs" + in_pool, "runs");
+  const Result<std::vector<std::string>> runs =
+      list_names("GET /v1/runs" + in_pool + "&prefix=" + name_, "runs");
   RETURN_IF_ERROR(runs);
   for (const std::string& run : *runs) {
     RETURN_IF_ERROR(remove_one("POST /v1/runs/" + run + "/cancel", {{"pool", name_}}));

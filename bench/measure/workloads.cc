@@ -242,10 +242,10 @@ Result<WorkloadResult> measure_locks(const WorkloadContext& context) {
   LockLoadOptions options = {.plan = plan_of(context, *target),
                              .protocol = LoadProtocol::kHttp,
                              .name = context.objects.name() + "-lock"};
-  for (const char* verb : {"/acquire", "/release"}) {
-    RETURN_IF_ERROR(call_json(context.http, "POST /v1/locks/" + options.name + verb,
-                              {{"owner", options.name}}));
-  }
+  const std::string lock = "POST /v1/locks/" + options.name;  // to check the permissions
+  RETURN_IF_ERROR(
+      call_json(context.http, lock + "/acquire", {{"owner", options.name}, {"lease", "5m"}}));
+  RETURN_IF_ERROR(call_json(context.http, lock + "/release", {{"owner", options.name}}));
   options.clients = context.settings.clients.value_or(options.clients);
   options.resources = context.settings.objects.value_or(options.resources);
   if (!groups->empty()) {
@@ -351,17 +351,23 @@ Result<WorkloadResult> measure_tasks(const WorkloadContext& context) {
   return result;
 }
 
-Status check_stream_workers(const WorkloadContext& context) {
+// A worker that has just started, or has lost its lease, gets a moment to register.
+Status check_stream_workers(const WorkloadContext& context, double wait_seconds) {
   const std::string& pool = context.settings.stream_pool;
-  const Result<boost::json::object> list =
-      call_json(context.http, "GET /v1/stream-workers?pool=" + percent_encode(pool));
-  RETURN_IF_ERROR(list);
-  for (const boost::json::value& worker : cli::get_list(*list, "workers")) {
-    if (cli::get_number(worker.as_object(), "jobs") <
-        cli::get_number(worker.as_object(), "slots")) {
+  const auto has_free_slot = [](const boost::json::value& worker) {
+    return cli::get_number(worker.as_object(), "jobs") <
+           cli::get_number(worker.as_object(), "slots");
+  };
+  const Time::time_point begin = Time::now();
+  do {
+    const Result<boost::json::object> list =
+        call_json(context.http, "GET /v1/stream-workers?pool=" + percent_encode(pool));
+    RETURN_IF_ERROR(list);
+    if (std::ranges::any_of(cli::get_list(*list, "workers"), has_free_slot)) {
       return Status::success();
     }
-  }
+    std::this_thread::sleep_for(kSetUpPollInterval);
+  } while (!context.is_interrupted() && seconds_between(begin, Time::now()) < wait_seconds);
   return {Code::kPreconditionFailed,
           str_format("the pool '{}' has no stream worker with a free slot; start one with "
                      "'quorate stream worker'",
@@ -388,8 +394,9 @@ Status start_stream_job(const WorkloadContext& context, const StreamLoadOptions&
     const Result<boost::json::object> status =
         call_json(context.http, "GET " + job + "?pool=" + percent_encode(pool));
     RETURN_IF_ERROR(status);
-    if (const std::string error = cli::get_bytes(*status, "error"); !error.empty()) {
-      return {Code::kPreconditionFailed, "the stream worker cannot run the job: " + error};
+    if (cli::get_number(*status, "failures") > 0 || cli::get_bytes(*status, "state") == "failed") {
+      return {Code::kPreconditionFailed,
+              "the stream worker cannot run the job: " + cli::get_bytes(*status, "error")};
     }
     if (context.is_interrupted() ||
         seconds_between(begin, Time::now()) > 3 * options.plan.target.timeout_seconds) {
@@ -401,12 +408,12 @@ Status start_stream_job(const WorkloadContext& context, const StreamLoadOptions&
 }
 
 Result<WorkloadResult> measure_streams(const WorkloadContext& context) {
-  RETURN_IF_ERROR(check_stream_workers(context));
   const Result<std::vector<uint32_t>> groups = keyspace_groups(context, "default");
   RETURN_IF_ERROR(groups);
   Result<LoadTarget> target =
       context.cluster.target(LoadProtocol::kResp, route_of(context), *groups);
   RETURN_IF_ERROR(target);
+  RETURN_IF_ERROR(check_stream_workers(context, target->timeout_seconds / 5));
   target->login.push_back({"KV.USE", "default"});
   StreamLoadOptions options = {plan_of(context, *target), context.objects.name()};
   options.producers = context.settings.clients.value_or(options.producers);

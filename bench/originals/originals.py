@@ -48,7 +48,17 @@ def bench(*words):
     def run(directory, quick):
         report = directory / "report.json"
         subprocess.run(
-            [BINARY, "bench", "dev", *words, *["--quick"] * quick, "--dir", directory, "--json", report],
+            [
+                BINARY,
+                "bench",
+                "dev",
+                *words,
+                *["--quick"] * quick,
+                "--dir",
+                directory,
+                "--json",
+                report,
+            ],
             check=True,
         )
         return {row["id"]: row["value"] for row in json.loads(report.read_text())["rows"]}

@@ -69,7 +69,7 @@ def curl(shared):
         ["help", "cluster"],
         ["kv", "help", "put"],
         ["certs", "node", "--help"],
-        ["bench", "core", "--help"],
+        ["bench", "keys", "--help"],
     ],
 )
 def test_help_goes_to_stdout_and_exits_with_0(words):

@@ -289,13 +289,13 @@ def test_each_help_page_has_examples_that_run_successfully(shell, topic):
 def test_the_bench_command_runs_the_benchmark_binary_or_says_how_to_build_it(tmp_path):
     """A stub script replaces quorate-bench."""
     shutil.copy(BINARY, tmp_path / "quorate")
-    command = [tmp_path / "quorate", "bench", "kv", "--quick"]
+    command = [tmp_path / "quorate", "bench", "keys", "--json"]
     missing = subprocess.run(command, env={"PATH": ""}, capture_output=True, text=True, check=False)
     assert missing.returncode == 2 and "./dev build bench" in missing.stderr
-    assert b"--quick" in subprocess.check_output([command[0], "help", "bench"], env={"PATH": ""})
+    assert b"--report" in subprocess.check_output([*command[:3], "--help"], env={"PATH": ""})
     (tmp_path / "quorate-bench.pending").write_text('#!/bin/sh\necho pending "$@"\n')
     (tmp_path / "quorate-bench.pending").chmod(0o755)
-    assert subprocess.check_output(command, text=True) == "pending kv --quick\n"
+    assert subprocess.check_output(command, text=True) == "pending keys --json\n"
     (tmp_path / "quorate-bench").write_text('#!/bin/sh\necho "$@"\n')
     (tmp_path / "quorate-bench").chmod(0o755)
-    assert subprocess.check_output(command, text=True) == "kv --quick\n"
+    assert subprocess.check_output(command, text=True) == "keys --json\n"

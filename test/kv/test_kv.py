@@ -420,7 +420,7 @@ COMPLETIONS = [
     (["top", "--c"], "--count"),
     (["restore", "--shift"], "--shift-ttls"),
     (["restore", "a.qb", "--a"], "--at"),
-    (["bench", "e"], "embedded"),
+    (["bench", "q"], "queues"),
     (["test", "vi"], "vitest"),
     (["completion", ""], "bash zsh"),
     (["help", "ke"], "keyspace"),

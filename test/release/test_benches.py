@@ -50,6 +50,7 @@ def run_smallest(directory, name, *options, path=os.environ["PATH"]):
             "KILL",
             BINARY,
             "bench",
+            "dev",
             name,
             "--smallest",
             "--json",
@@ -67,7 +68,7 @@ def run_smallest(directory, name, *options, path=os.environ["PATH"]):
 
 def test_each_benchmark_runs_at_its_smallest_size(directory):
     """The benches mostly wait for elections, so several run at once."""
-    usage = subprocess.check_output([BINARY, "bench", "--help"], text=True)
+    usage = subprocess.check_output([BINARY, "bench", "dev", "--help"], text=True)
     names = re.findall(r"^  ([a-z]+)  ", usage, re.M)
     assert {"core", "kv", "redundancy"} < set(names)
     with concurrent.futures.ThreadPoolExecutor(5) as pool:

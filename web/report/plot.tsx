@@ -24,6 +24,7 @@ export interface PlotProps {
 }
 
 const palette = ['#2f86c9', '#d9822b', '#2fa27a', '#b762b0', '#8d7be0', '#a39428', '#3aa6b5', '#c2766b', '#7f8c87']
+const expandNulls = 2 // a gap in one line extends over the points of the others
 const markColour = '#e0554b'
 const colourOf = (line: Line) => palette[line.colour % palette.length]!
 const axis = { stroke: '#7b8783', font: '12px system-ui, sans-serif', grid: { stroke: '#7b878330', width: 1 }, ticks: { show: false } }
@@ -45,6 +46,7 @@ function drawMarks(plot: uPlot, marks: number[]) {
 
 function options({ lines, format, time, sizes, logarithmic }: PlotProps): Omit<uPlot.Options, 'width' | 'height'> {
   const isPowerOfTen = (value: number) => Math.abs(Math.log10(value) - Math.round(Math.log10(value))) < 1e-9
+  const powersOfTen: uPlot.Axis.Filter = (_, all) => all.map((value) => (isPowerOfTen(value) ? value : null))
   const x: uPlot.Axis = sizes
     ? { splits: () => sizes, values: (_, all) => all.map((nodes) => `${nodes} node${nodes === 1 ? '' : 's'}`) }
     : { values: (_, all) => all.map((seconds) => `${seconds} s`) }
@@ -60,7 +62,7 @@ function options({ lines, format, time, sizes, logarithmic }: PlotProps): Omit<u
     },
     axes: [
       { ...axis, ...x, size: 28 },
-      { ...axis, size: 68, ...(logarithmic && { filter: (_, all) => all.map((value) => (isPowerOfTen(value) ? value : null)) }), values: (_, all) => all.map((value) => (value == null ? '' : format(value))) },
+      { ...axis, size: 68, ...(logarithmic && { filter: powersOfTen, grid: { ...axis.grid, filter: powersOfTen } }), values: (_, all) => all.map((value) => (value == null ? '' : format(value))) },
     ],
     series: [{}, ...lines.map((line) => ({ stroke: colourOf(line), width: 1.5, dash: line.dashed ? [5, 4] : [], points: { show: !!sizes || line.points.length === 1, size: 6, fill: colourOf(line) } }))],
     hooks: { draw: [(plot) => drawMarks(plot, time?.marks ?? [])] },
@@ -73,7 +75,7 @@ export function Plot(props: PlotProps) {
   useLayoutEffect(() => {
     const element = box.current!
     const tables = lines.map(({ points }): uPlot.AlignedData => [points.map(([x]) => x), points.map(([, y]) => y)])
-    const plot = new uPlot({ ...options(props), width: element.clientWidth, height }, uPlot.join(tables), element)
+    const plot = new uPlot({ ...options(props), width: element.clientWidth, height }, uPlot.join(tables, tables.map(() => [expandNulls, expandNulls])), element)
     new ResizeObserver(() => plot.setSize({ width: element.clientWidth, height })).observe(element)
   }, [])
   return (
