@@ -31,7 +31,11 @@ KeyLoad::KeyLoad(KeyLoadOptions options)
     : options_(std::move(options)),
       read_keys_(options_.keys, options_.skew),
       written_keys_(read_keys_),
-      current_writes_(options_.keys, {{kNoValue, 0}}) {}
+      current_writes_(options_.keys, {{kNoValue, 0}}) {
+  for (size_t key = 0; key < options_.keys; ++key) {
+    slots_.push_back(slot_of(key_name(key)));
+  }
+}
 
 std::string KeyLoad::key_name(size_t key) const {
   return options_.key_prefix + std::to_string(key);
@@ -50,7 +54,8 @@ void KeyLoad::set_skews(double read_skew, double write_skew) {
 LoadStats KeyLoad::run(const LoadPlan& plan, uint64_t reads_percent) {
   const bool is_cache = options_.protocol == LoadProtocol::kHttp;
   LoadDriver driver(plan, options_.protocol,
-                    {is_cache ? "read" : "get", is_cache ? "write" : "put"});
+                    {is_cache ? "read" : "get", is_cache ? "write" : "put"},
+                    2 * options_.partitions);
   pacer_ = {plan.per_second};
   for (size_t number = 0; number < options_.clients; ++number) {
     driver.spawn(run_client(driver, driver.add_client(number), number, reads_percent));
@@ -86,7 +91,10 @@ Async<> KeyLoad::run_client(LoadDriver& driver, LoadClient& client, size_t numbe
     } else {
       co_await write(client, key);
     }
-    driver.record(is_read ? kRead : kWrite, *due);
+    // The writes of one partition may pause while everything else goes on.
+    const Operation operation = is_read ? kRead : kWrite;
+    driver.record(operation, *due,
+                  2 * partition_of_slot(slots_[key], options_.partitions) + operation);
   }
 }
 
@@ -108,7 +116,7 @@ Async<> KeyLoad::read(LoadDriver& driver, LoadClient& client, size_t key) {
   const std::vector<Write> current = current_writes_[key];
   const uint64_t sent_at = clock_;
   const std::string_view response = co_await client.call_until_ok(
-      {.bytes = request, .slot = slot_of(name), .is_read_only = true, .accepts_not_found = true});
+      {.bytes = request, .slot = slots_[key], .is_read_only = true, .accepts_not_found = true});
   const uint64_t number = write_number_in(response, key);
   const bool is_concurrent = number > sent_at && number <= clock_;
   if (!is_concurrent && !std::ranges::contains(current, number, &Write::number)) {
@@ -128,7 +136,7 @@ Async<> KeyLoad::write(LoadClient& client, size_t key) {
             ? http_request("PUT", "/v1/caches/" + options_.keyspace + "/" + name,
                            value_of(key, number))
             : encode_command({"SET", name, value_of(key, number)});
-    if (co_await client.call({.bytes = request, .slot = slot_of(name)})) {
+    if (co_await client.call({.bytes = request, .slot = slots_[key]})) {
       std::ranges::find(current, number, &Write::number)->acknowledged_at = ++clock_;
       std::erase_if(current,
                     [number](const Write& other) { return other.acknowledged_at < number; });

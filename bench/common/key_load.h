@@ -31,7 +31,8 @@ struct KeyLoadOptions {
   uint32_t clients = 200;
   uint32_t keys = 10'000;
   size_t value_bytes = 100;
-  double skew = 0.99;  // of the Zipf distribution of the keys; 0 is uniform
+  uint32_t partitions = 1;  // of the keyspace
+  double skew = 0.99;       // of the Zipf distribution of the keys; 0 is uniform
 };
 
 class KeyLoad {
@@ -69,6 +70,7 @@ class KeyLoad {
   [[nodiscard]] uint64_t write_number_in(std::string_view response, size_t key) const;
 
   const KeyLoadOptions options_;
+  std::vector<uint16_t> slots_;  // by key
   Zipf read_keys_;
   Zipf written_keys_;
   Prng prng_{7};

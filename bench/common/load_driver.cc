@@ -7,6 +7,7 @@
 #include <array>
 #include <cmath>
 #include <ctime>
+#include <fstream>
 #include <span>
 
 #include "base/format.h"
@@ -36,6 +37,14 @@ double thread_cpu_seconds() {
   timespec time = {};
   clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time);
   return static_cast<double>(time.tv_sec) + static_cast<double>(time.tv_nsec) / 1e9;
+}
+
+// Returns how long this thread has waited for a CPU, or 0 if the kernel does not count that.
+double thread_run_delay_seconds() {
+  double running_nanos = 0;
+  double waiting_nanos = 0;
+  std::ifstream("/proc/thread-self/schedstat") >> running_nanos >> waiting_nanos;
+  return waiting_nanos / 1e9;
 }
 
 // Returns the text of an error response, without the headers of HTTP.
@@ -340,7 +349,6 @@ void LoadDriver::poll() {
   std::array<epoll_event, kEventsPerPollMax> events;
   const timespec timeout = {0, static_cast<long>(nanos_between(before, wake_at))};
   const int count = epoll_pwait2(epoll_.get(), events.data(), events.size(), &timeout, nullptr);
-  idle_seconds_ += seconds_between(before, Time::now());
   for (const epoll_event& event :
        std::span(events).first(static_cast<size_t>(std::max(count, 0)))) {
     auto& connection = *static_cast<LoadConnection*>(event.data.ptr);
@@ -406,7 +414,7 @@ bool LoadDriver::is_measurement_complete(Time::time_point now) const {
 void LoadDriver::begin_measurement(Time::time_point now) {
   stats_.begin = interval_begin_ = now;
   stats_.cpu_seconds = thread_cpu_seconds();
-  idle_seconds_ = 0;
+  run_delay_seconds_ = thread_run_delay_seconds();
   enter_phase(LoadPhase::kMeasuring);
 }
 
@@ -419,7 +427,7 @@ void LoadDriver::end_measurement(Time::time_point now) {
   stats_.cpu_seconds = thread_cpu_seconds() - stats_.cpu_seconds;
   if (stats_.seconds > 0) {
     stats_.busy_share =
-        std::max(stats_.seconds - idle_seconds_, stats_.cpu_seconds) / stats_.seconds;
+        (stats_.cpu_seconds + thread_run_delay_seconds() - run_delay_seconds_) / stats_.seconds;
   }
 }
 

@@ -188,7 +188,7 @@ class LoadDriver {
   LoadStats stats_;
   std::vector<Histogram> interval_latencies_;  // by operation, since the last timeline point
   Time::time_point interval_begin_;
-  double idle_seconds_ = 0;
+  double run_delay_seconds_ = 0;  // at the beginning of the measurement
 };
 
 }  // namespace quorate::bench

@@ -97,7 +97,7 @@ struct LoadStats {
   // The longest time in which an operation on some object was due, and none was completed.
   double longest_pause_ms = 0;
   double cpu_seconds = 0;  // of the load generator, during the measurement
-  double busy_share = 0;   // of the time in which it was not waiting for the servers
+  double busy_share = 0;   // of the time in which it was running or waiting for a CPU
   std::vector<LoadCheck> checks = {};
   std::vector<NamedValue> counters = {};  // further results, such as the number of duplicates
 

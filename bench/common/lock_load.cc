@@ -23,6 +23,7 @@ constexpr double kOwnerSweepSeconds = 0.02;
 struct LockedResource {
   std::string name;
   uint32_t domain = 0;
+  size_t domain_index = 0;
   uint16_t slot = 0;
   uint32_t readers = 0;
   uint32_t writers = 0;
@@ -38,13 +39,14 @@ class LockLoad {
  public:
   explicit LockLoad(const LockLoadOptions& options)
       : options_(options),
-        driver_(options.plan, options.protocol, {"acquire", "release"}),
+        driver_(options.plan, options.protocol, {"acquire", "release"}, options.domains.size()),
         prng_(options.clients * 7919 + 1) {
     const uint32_t count = options.resource_per_client ? options.clients : options.resources;
     for (uint32_t number = 0; number < count; ++number) {
-      const uint32_t domain = options.domains[number % options.domains.size()];
-      resources_.push_back(
-          {str_format("{}-{}", options.name, number), domain, slot_of(std::to_string(domain))});
+      const size_t index = number % options.domains.size();
+      const uint32_t domain = options.domains[index];
+      resources_.push_back({str_format("{}-{}", options.name, number), domain, index,
+                            slot_of(std::to_string(domain))});
     }
   }
 
@@ -72,13 +74,13 @@ class LockLoad {
       while (!co_await acquire(client, resource, owner, is_shared)) {
         co_await abandon(client, resource, std::exchange(owner, new_owner_name()));
       }
-      driver_.record(LockLoadResult::kAcquire, *due);
+      driver_.record(LockLoadResult::kAcquire, *due, resource.domain_index);
       co_await hold(resource, is_shared, *due);
       const Time::time_point released_at = resource.released_at = Time::now();
       if (!co_await release(client, resource, owner)) {
         co_await abandon(client, resource, std::exchange(owner, new_owner_name()));
       }
-      driver_.record(LockLoadResult::kRelease, released_at);
+      driver_.record(LockLoadResult::kRelease, released_at, resource.domain_index);
     }
   }
 

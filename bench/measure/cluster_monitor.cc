@@ -81,9 +81,7 @@ Status ClusterMonitor::start(const json::object& status) {
 // in all commands, credentials go to an advertised address only over TLS.
 void ClusterMonitor::find_endpoints(const json::array& nodes) {
   for (const std::string& address : options_.nodes) {
-    if (Endpoint* const endpoint = probe(address, nodes)) {
-      endpoint->is_given = true;
-    }
+    add_endpoint(address, nodes, true);
   }
   const bool may_discover = options_.tls || (options_.token.empty() && options_.user.empty());
   for (const json::value& node : nodes) {
@@ -91,35 +89,44 @@ void ClusterMonitor::find_endpoints(const json::array& nodes) {
     const uint64_t id = cli::get_number(node.as_object(), "id");
     if (may_discover && cli::get_flag(node.as_object(), "alive") &&
         !std::ranges::contains(options_.nodes, address)) {
-      probe(address, nodes);
+      add_endpoint(address, nodes, false);
     }
-    const auto found = std::ranges::find_last(endpoints_, id, &Endpoint::node);
-    if (!found.empty()) {
-      found.front().is_preferred = true;
+    auto found = std::ranges::find_if(endpoints_, [&](const Endpoint& each) {
+      return each.node == id && each.http.text() == address;
+    });
+    if (found == endpoints_.end()) {
+      found = std::ranges::find(endpoints_, id, &Endpoint::node);
+    }
+    if (found != endpoints_.end()) {
+      found->is_preferred = true;
     }
   }
 }
 
-ClusterMonitor::Endpoint* ClusterMonitor::probe(const std::string& address,
-                                                const json::array& nodes) {
+void ClusterMonitor::add_endpoint(const std::string& address, const json::array& nodes,
+                                  bool is_given) {
   const std::optional<Address> http_address = parse_address(address);
   if (!http_address) {
-    return nullptr;
+    return;
   }
   client::HttpClient http(options_for(address));
   const json::object status = fetch_object(http, "/cluster/status");
-  if (cli::get_bytes(status, "cluster") != identity_) {
-    return nullptr;
-  }
-  Endpoint& endpoint =
-      endpoints_.emplace_back(*http_address, std::nullopt, cli::get_number(status, "node"));
-  for (const json::value& node : nodes) {
-    const std::optional<Address> resp = parse_address(cli::get_bytes(node.as_object(), "resp"));
-    if (resp && cli::get_number(node.as_object(), "id") == endpoint.node) {
-      endpoint.resp = Address{http_address->host, resp->port};
+  const bool has_responded = cli::get_bytes(status, "cluster") == identity_;
+  const auto node = std::ranges::find_if(nodes, [&](const json::value& each) {
+    if (has_responded) {
+      return cli::get_number(each.as_object(), "id") == cli::get_number(status, "node");
     }
+    return is_given && cli::get_bytes(each.as_object(), "http") == address;
+  });
+  if (node == nodes.end()) {
+    return;
   }
-  return &endpoint;
+  std::optional<Address> resp = parse_address(cli::get_bytes(node->as_object(), "resp"));
+  if (resp) {
+    resp->host = http_address->host;
+  }
+  endpoints_.emplace_back(*http_address, resp, cli::get_number(node->as_object(), "id"), is_given,
+                          false, !has_responded);
 }
 
 void ClusterMonitor::describe(const json::object& status) {
@@ -127,13 +134,16 @@ void ClusterMonitor::describe(const json::object& status) {
   for (const json::value& value : cli::get_list(status, "nodes")) {
     const json::object& node = value.as_object();
     const uint64_t id = cli::get_number(node, "id");
+    const auto reaches_node = [id](const Endpoint& each) {
+      return each.node == id && !each.is_down;
+    };
     nodes.push_back({{"id", id},
                      {"address", cli::get_bytes(node, "http")},
                      {"zone", cli::get_bytes(node, "zone")},
                      {"version", cli::get_bytes(node, "version")},
                      {"replicas", cli::get_number(node, "replicas")},
                      {"leaders", cli::get_number(node, "leaders")},
-                     {"reachable", std::ranges::contains(endpoints_, id, &Endpoint::node)}});
+                     {"reachable", std::ranges::any_of(endpoints_, reaches_node)}});
   }
   description_ = {{"nodes", std::move(nodes)},
                   {"version", cli::get_bytes(status, "version")},

@@ -55,7 +55,7 @@ class ClusterMonitor {
   [[nodiscard]] boost::json::array resource_usage(TimeSpan span) const;
 
  private:
-  // An address at which a node has responded. That of a load balancer may lead to another node
+  // An address of a node. That of a load balancer may lead to another node
   // later, which only costs a forward.
   struct Endpoint {
     Address http;
@@ -81,8 +81,9 @@ class ClusterMonitor {
     double resident_bytes;
   };
 
-  // Returns the endpoint at this address, or null if no node of this cluster responds there.
-  Endpoint* probe(const std::string& address, const boost::json::array& nodes);
+  // Adds the address if a node of this cluster responds there. A given address is also added if a
+  // node advertises it, because that node may come back.
+  void add_endpoint(const std::string& address, const boost::json::array& nodes, bool is_given);
   void find_endpoints(const boost::json::array& nodes);
   void describe(const boost::json::object& status);
   void watch_endpoint(const std::stop_token& stop, Endpoint& endpoint);

@@ -207,6 +207,7 @@ class MeasureCommand {
                  const std::string& identity) {
     ClusterMonitor cluster(options);
     RETURN_IF_ERROR(cluster.start(cluster_status));
+    report_unreachable(cli::get_list(cluster.description(), "nodes"));
     client::Options quiet_options = options;
     quiet_options.on_retry = nullptr;
     client::HttpClient http(quiet_options);
@@ -230,7 +231,18 @@ class MeasureCommand {
       }
       RETURN_IF_ERROR(measured);
     }
-    return nothing_measured_error();
+    return has_measured_ ? Status::success() : last_reason_to_leave_out_;
+  }
+
+  void report_unreachable(const boost::json::array& nodes) {
+    for (const boost::json::value& value : nodes) {
+      const boost::json::object& node = value.as_object();
+      if (!cli::get_flag(node, "reachable") && settings_.route != Route::kGiven) {
+        say(str_format("Node {} ({}) is not reached directly. If it is running, list it in --node.",
+                       cli::get_number(node, "id"),
+                       cli::escape_for_terminal(cli::get_bytes(node, "http"))));
+      }
+    }
   }
 
   Status measure_load(const Workload& workload, const WorkloadContext& context) {
@@ -255,13 +267,6 @@ class MeasureCommand {
       run["loads"].as_array().push_back(load_to_json(workload.name, *result, context));
     }
     return Status::success();
-  }
-
-  [[nodiscard]] Status nothing_measured_error() const {
-    if (has_measured_) {
-      return Status::success();
-    }
-    return last_reason_to_leave_out_;
   }
 
   Status publish(system::AtomicFileWriter& report) {

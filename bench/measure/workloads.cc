@@ -122,9 +122,20 @@ Result<KeyLoadOptions> key_options(const WorkloadContext& context, KeyLoadOption
   return options;
 }
 
-// Stores the initial values, and returns the target of the load.
-Result<LoadTarget> prepare_keys(const WorkloadContext& context, const KeyLoadOptions& options,
-                                KeyLoad& load, Route route) {
+// Returns the target of the load, and sets the number of partitions in `options`.
+Result<LoadTarget> keyspace_target(const WorkloadContext& context, KeyLoadOptions& options,
+                                   Route route) {
+  const Result<std::vector<uint32_t>> groups = keyspace_groups(context, options.keyspace);
+  RETURN_IF_ERROR(groups);
+  options.partitions = static_cast<uint32_t>(groups->size());
+  Result<LoadTarget> target = context.cluster.target(options.protocol, route, *groups);
+  RETURN_IF_ERROR(target);
+  target->login.push_back({"KV.USE", options.keyspace});
+  return target;
+}
+
+Status store_initial_values(const WorkloadContext& context, const KeyLoadOptions& options,
+                            KeyLoad& load) {
   const size_t batch = std::min<size_t>(500, kPreloadBytesMax / options.value_bytes);
   for (size_t key = 0; key < options.keys;) {
     boost::json::array items;
@@ -134,12 +145,7 @@ Result<LoadTarget> prepare_keys(const WorkloadContext& context, const KeyLoadOpt
     RETURN_IF_ERROR(call_json(context.http, "POST /v1/kv:put_many?keyspace=" + options.keyspace,
                               {{"items", std::move(items)}}));
   }
-  const Result<std::vector<uint32_t>> groups = keyspace_groups(context, options.keyspace);
-  RETURN_IF_ERROR(groups);
-  Result<LoadTarget> target = context.cluster.target(options.protocol, route, *groups);
-  RETURN_IF_ERROR(target);
-  target->login.push_back({"KV.USE", options.keyspace});
-  return target;
+  return Status::success();
 }
 
 WorkloadResult describe_keys(const KeyLoadOptions& options, Route route, std::string_view action) {
@@ -159,6 +165,7 @@ void check_written_keys(KeyLoad& load, const LoadTarget& target, WorkloadResult&
   LoadStats& last = result.steps.back();
   const LoadStats read_back = load.read_back({target});
   last.checks.append_range(read_back.checks);
+  last.errors += read_back.errors;
   if (last.has_passed()) {
     last.checks.push_back({true, "no read was stale, and no write was lost"});
   }
@@ -175,9 +182,10 @@ Result<WorkloadResult> measure_keys(const WorkloadContext& context) {
   } else {
     RETURN_IF_ERROR(context.objects.claim(ObjectKind::kKeys));
   }
-  KeyLoad load(*options);
-  const Result<LoadTarget> target = prepare_keys(context, *options, load, route_of(context));
+  const Result<LoadTarget> target = keyspace_target(context, *options, route_of(context));
   RETURN_IF_ERROR(target);
+  KeyLoad load(*options);
+  RETURN_IF_ERROR(store_initial_values(context, *options, load));
   WorkloadResult result = describe_keys(*options, route_of(context), "use SET and GET on");
   for (const auto& [step, reads_percent] : {std::pair("put", 0U), std::pair("get", 100U)}) {
     if (context.settings.wants_step(step) && should_continue(context, result)) {
@@ -208,17 +216,17 @@ std::optional<double> hit_percent(const WorkloadContext& context) {
 }
 
 Result<WorkloadResult> measure_cache(const WorkloadContext& context) {
-  const Result<KeyLoadOptions> options =
-      key_options(context, {.keyspace = context.objects.region()});
+  Result<KeyLoadOptions> options = key_options(context, {.keyspace = context.objects.region()});
   RETURN_IF_ERROR(options);
   RETURN_IF_ERROR(context.objects.claim(ObjectKind::kRegion));
   RETURN_IF_ERROR(create_keyspace(context, options->keyspace));
   RETURN_IF_ERROR(call_json(context.http, "PUT /v1/caches/" + options->keyspace,
                             {{"entries_max", kCacheCapacity}, {"eviction", "lru"}}));
-  KeyLoad load(*options);
   const Route route = route_of(context, Route::kAny);
-  const Result<LoadTarget> target = prepare_keys(context, *options, load, route);
+  const Result<LoadTarget> target = keyspace_target(context, *options, route);
   RETURN_IF_ERROR(target);
+  KeyLoad load(*options);
+  RETURN_IF_ERROR(store_initial_values(context, *options, load));
   WorkloadResult result = describe_keys(*options, route, "read and write");
   result.description += " 80 % of the requests are reads, and each node caches 1,000 keys.";
   result.rate_operations = {"read", "write"};

@@ -131,7 +131,13 @@ def production_cluster(directory, count, subnet):
             QUORATE_TLS_AUTHORITY=str(made / "ca.pem"),
             QUORATE_TOKEN=(made / "root.token").read_text().strip(),
         )
-        wait_until(lambda: root.run("kv", "put", "mine", "1").returncode == 0, 120)
+
+        def is_ready():
+            status = json.loads(root.run("cluster", "status", "--json").stdout)
+            ready = [node for node in status.get("nodes", []) if node["ready"] and node["resp"]]
+            return len(ready) == count and all(group["leader"] for group in status["groups"])
+
+        wait_until(is_ready, 120, 0.1)
         yield root, nodes
 
 
@@ -326,6 +332,8 @@ def test_a_repeated_or_missing_result_fails_the_run(shell, node, fault, complain
 @pytest.mark.parametrize("load", LOADS)
 def test_a_run_continues_when_a_leader_fails(tmp_path, load, fault):
     steps = {"keys": ["--only", "put"], "tasks": ["--only", "submit"]}.get(load, [])
+    if load in LOADS[:4]:
+        steps += ["--partitions", "all"]
     with production_cluster(tmp_path, 3, 99) as (root, nodes), contextlib.ExitStack() as stack:
         everywhere = root.variables["QUORATE_NODES"].replace(".3:", ".{}:")
         root = root.changed(QUORATE_NODES=",".join(map(everywhere.format, (1, 2, 3))))
@@ -341,7 +349,9 @@ def test_a_run_continues_when_a_leader_fails(tmp_path, load, fault):
             victim.send_signal(signal.SIGCONT)
             result = only_load(process)
         assert process.returncode == 0, result["checks"]
-        assert result["elections"] and result["longest_pause_ms"] > 20
+        assert result["elections"]
+        if fault == signal.SIGSTOP and load != "tasks":  # their pool may have another leader
+            assert result["longest_pause_ms"] > 100
         assert result["errors"] + result["unknown_outcomes"] > 0
         assert sum(point["per_second"] for point in result["operations"][0]["timeline"][-10:]) > 0
         assert root.objects() == []

@@ -263,6 +263,7 @@ def test_the_tarball_server_runs_without_shared_libraries(packages, tmp_path):
         "-C",
         tmp_path,
     )
+    run("unshare", f"--root={tmp_path}", "/quorate-bench", "--version")
     (tmp_path / "etc").mkdir()
     (tmp_path / "etc/hosts").write_text("".join(f"{Network.host(n)} db{n}\n" for n in (1, 2, 3)))
     # Without an override, a static glibc would obey this file and never read /etc/hosts.
