@@ -122,9 +122,20 @@ Result<KeyLoadOptions> key_options(const WorkloadContext& context, KeyLoadOption
   return options;
 }
 
-// Stores the initial values, and returns the target of the load.
-Result<LoadTarget> prepare_keys(const WorkloadContext& context, const KeyLoadOptions& options,
-                                KeyLoad& load, Route route) {
+// Returns the target of the load, and sets the number of partitions in `options`.
+Result<LoadTarget> keyspace_target(const WorkloadContext& context, KeyLoadOptions& options,
+                                   Route route) {
+  const Result<std::vector<uint32_t>> groups = keyspace_groups(context, options.keyspace);
+  RETURN_IF_ERROR(groups);
+  options.partitions = static_cast<uint32_t>(groups->size());
+  Result<LoadTarget> target = context.cluster.target(options.protocol, route, *groups);
+  RETURN_IF_ERROR(target);
+  target->login.push_back({"KV.USE", options.keyspace});
+  return target;
+}
+
+Status store_initial_values(const WorkloadContext& context, const KeyLoadOptions& options,
+                            KeyLoad& load) {
   const size_t batch = std::min<size_t>(500, kPreloadBytesMax / options.value_bytes);
   for (size_t key = 0; key < options.keys;) {
     boost::json::array items;
@@ -134,12 +145,7 @@ Result<LoadTarget> prepare_keys(const WorkloadContext& context, const KeyLoadOpt
     RETURN_IF_ERROR(call_json(context.http, "POST /v1/kv:put_many?keyspace=" + options.keyspace,
                               {{"items", std::move(items)}}));
   }
-  const Result<std::vector<uint32_t>> groups = keyspace_groups(context, options.keyspace);
-  RETURN_IF_ERROR(groups);
-  Result<LoadTarget> target = context.cluster.target(options.protocol, route, *groups);
-  RETURN_IF_ERROR(target);
-  target->login.push_back({"KV.USE", options.keyspace});
-  return target;
+  return Status::success();
 }
 
 WorkloadResult describe_keys(const KeyLoadOptions& options, Route route, std::string_view action) {
@@ -159,6 +165,7 @@ void check_written_keys(KeyLoad& load, const LoadTarget& target, WorkloadResult&
   LoadStats& last = result.steps.back();
   const LoadStats read_back = load.read_back({target});
   last.checks.append_range(read_back.checks);
+  last.errors += read_back.errors;
   if (last.has_passed()) {
     last.checks.push_back({true, "no read was stale, and no write was lost"});
   }
@@ -175,9 +182,10 @@ Result<WorkloadResult> measure_keys(const WorkloadContext& context) {
   } else {
     RETURN_IF_ERROR(context.objects.claim(ObjectKind::kKeys));
   }
-  KeyLoad load(*options);
-  const Result<LoadTarget> target = prepare_keys(context, *options, load, route_of(context));
+  const Result<LoadTarget> target = keyspace_target(context, *options, route_of(context));
   RETURN_IF_ERROR(target);
+  KeyLoad load(*options);
+  RETURN_IF_ERROR(store_initial_values(context, *options, load));
   WorkloadResult result = describe_keys(*options, route_of(context), "use SET and GET on");
   for (const auto& [step, reads_percent] : {std::pair("put", 0U), std::pair("get", 100U)}) {
     if (context.settings.wants_step(step) && should_continue(context, result)) {
@@ -208,17 +216,17 @@ std::optional<double> hit_percent(const WorkloadContext& context) {
 }
 
 Result<WorkloadResult> measure_cache(const WorkloadContext& context) {
-  const Result<KeyLoadOptions> options =
-      key_options(context, {.keyspace = context.objects.region()});
+  Result<KeyLoadOptions> options = key_options(context, {.keyspace = context.objects.region()});
   RETURN_IF_ERROR(options);
   RETURN_IF_ERROR(context.objects.claim(ObjectKind::kRegion));
   RETURN_IF_ERROR(create_keyspace(context, options->keyspace));
   RETURN_IF_ERROR(call_json(context.http, "PUT /v1/caches/" + options->keyspace,
                             {{"entries_max", kCacheCapacity}, {"eviction", "lru"}}));
-  KeyLoad load(*options);
   const Route route = route_of(context, Route::kAny);
-  const Result<LoadTarget> target = prepare_keys(context, *options, load, route);
+  const Result<LoadTarget> target = keyspace_target(context, *options, route);
   RETURN_IF_ERROR(target);
+  KeyLoad load(*options);
+  RETURN_IF_ERROR(store_initial_values(context, *options, load));
   WorkloadResult result = describe_keys(*options, route, "read and write");
   result.description += " 80 % of the requests are reads, and each node caches 1,000 keys.";
   result.rate_operations = {"read", "write"};
@@ -242,10 +250,10 @@ Result<WorkloadResult> measure_locks(const WorkloadContext& context) {
   LockLoadOptions options = {.plan = plan_of(context, *target),
                              .protocol = LoadProtocol::kHttp,
                              .name = context.objects.name() + "-lock"};
-  for (const char* verb : {"/acquire", "/release"}) {
-    RETURN_IF_ERROR(call_json(context.http, "POST /v1/locks/" + options.name + verb,
-                              {{"owner", options.name}}));
-  }
+  const std::string lock = "POST /v1/locks/" + options.name;  // to check the permissions
+  RETURN_IF_ERROR(
+      call_json(context.http, lock + "/acquire", {{"owner", options.name}, {"lease", "5m"}}));
+  RETURN_IF_ERROR(call_json(context.http, lock + "/release", {{"owner", options.name}}));
   options.clients = context.settings.clients.value_or(options.clients);
   options.resources = context.settings.objects.value_or(options.resources);
   if (!groups->empty()) {
@@ -351,17 +359,23 @@ Result<WorkloadResult> measure_tasks(const WorkloadContext& context) {
   return result;
 }
 
-Status check_stream_workers(const WorkloadContext& context) {
+// A worker that has just started, or has lost its lease, gets a moment to register.
+Status check_stream_workers(const WorkloadContext& context, double wait_seconds) {
   const std::string& pool = context.settings.stream_pool;
-  const Result<boost::json::object> list =
-      call_json(context.http, "GET /v1/stream-workers?pool=" + percent_encode(pool));
-  RETURN_IF_ERROR(list);
-  for (const boost::json::value& worker : cli::get_list(*list, "workers")) {
-    if (cli::get_number(worker.as_object(), "jobs") <
-        cli::get_number(worker.as_object(), "slots")) {
+  const auto has_free_slot = [](const boost::json::value& worker) {
+    return cli::get_number(worker.as_object(), "jobs") <
+           cli::get_number(worker.as_object(), "slots");
+  };
+  const Time::time_point begin = Time::now();
+  do {
+    const Result<boost::json::object> list =
+        call_json(context.http, "GET /v1/stream-workers?pool=" + percent_encode(pool));
+    RETURN_IF_ERROR(list);
+    if (std::ranges::any_of(cli::get_list(*list, "workers"), has_free_slot)) {
       return Status::success();
     }
-  }
+    std::this_thread::sleep_for(kSetUpPollInterval);
+  } while (!context.is_interrupted() && seconds_between(begin, Time::now()) < wait_seconds);
   return {Code::kPreconditionFailed,
           str_format("the pool '{}' has no stream worker with a free slot; start one with "
                      "'quorate stream worker'",
@@ -388,8 +402,9 @@ Status start_stream_job(const WorkloadContext& context, const StreamLoadOptions&
     const Result<boost::json::object> status =
         call_json(context.http, "GET " + job + "?pool=" + percent_encode(pool));
     RETURN_IF_ERROR(status);
-    if (const std::string error = cli::get_bytes(*status, "error"); !error.empty()) {
-      return {Code::kPreconditionFailed, "the stream worker cannot run the job: " + error};
+    if (cli::get_number(*status, "failures") > 0 || cli::get_bytes(*status, "state") == "failed") {
+      return {Code::kPreconditionFailed,
+              "the stream worker cannot run the job: " + cli::get_bytes(*status, "error")};
     }
     if (context.is_interrupted() ||
         seconds_between(begin, Time::now()) > 3 * options.plan.target.timeout_seconds) {
@@ -401,12 +416,12 @@ Status start_stream_job(const WorkloadContext& context, const StreamLoadOptions&
 }
 
 Result<WorkloadResult> measure_streams(const WorkloadContext& context) {
-  RETURN_IF_ERROR(check_stream_workers(context));
   const Result<std::vector<uint32_t>> groups = keyspace_groups(context, "default");
   RETURN_IF_ERROR(groups);
   Result<LoadTarget> target =
       context.cluster.target(LoadProtocol::kResp, route_of(context), *groups);
   RETURN_IF_ERROR(target);
+  RETURN_IF_ERROR(check_stream_workers(context, target->timeout_seconds / 5));
   target->login.push_back({"KV.USE", "default"});
   StreamLoadOptions options = {plan_of(context, *target), context.objects.name()};
   options.producers = context.settings.clients.value_or(options.producers);
