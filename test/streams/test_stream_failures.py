@@ -122,7 +122,7 @@ def test_a_job_passes_records_while_the_first_node_of_its_worker_is_paused(
 def test_a_worker_keeps_its_lease_while_it_reports_crashes_to_a_paused_node(
     tmp_path, directory, keep
 ):
-    """Consecutive reports go to consecutive nodes, so one of three goes to the paused one."""
+    """The reports go to the leader of the pool, which is the paused node."""
     script = SOURCE.format(events=10**9, rate=1)
     script += "CREATE TABLE output (price BIGINT) WITH (connector = 'queue');"
     script += "INSERT INTO output SELECT price FROM bid;"
@@ -133,13 +133,47 @@ def test_a_worker_keeps_its_lease_while_it_reports_crashes_to_a_paused_node(
             wait_for(cluster, job, "running")
         wait_until(lambda: len(processes_of(workers.running[0])) == 5)
         survivor, *victims = processes_of(workers.running[0])[1:]
-        cluster.nodes[3].pause()
+        response = cluster.nodes[1].client().get("/v1/jobs/survivor")
+        leader = cluster.nodes[int(response.headers["Quorate-Node"])]
+        leader.pause()
         send(victims, signal.SIGKILL)
         time.sleep(4)
-        cluster.nodes[3].resume()
+        leader.resume()
         cluster.wait_healthy()
         assert survivor in processes_of(workers.running[0])
         assert status(cluster, "survivor")["attempt"] == 1
+        keep(cluster)
+
+
+@pytest.mark.soak  # it measures a time
+def test_the_job_of_a_dead_worker_resumes_within_two_seconds_while_the_first_node_is_paused(
+    tmp_path, directory, keep
+):
+    script = """
+        CREATE TABLE input (n BIGINT) WITH (connector = 'queue');
+        CREATE TABLE output (n BIGINT) WITH (connector = 'keys');
+        INSERT INTO output SELECT n FROM input;"""
+    with Cluster(directory) as cluster, Workers(cluster.start(), tmp_path) as workers:
+        with Client(f"127.0.0.1:{cluster.nodes[2].http}", timeout=60) as db:
+
+            def pass_record(number):
+                db.queue("input").produce(json.dumps({"n": number}))
+                wait_until(lambda: db.exists(f"output:{number}"))
+
+            workers.start()
+            submit(cluster, tmp_path, "copy", script)
+            pass_record(1)
+            workers.start()
+            cluster.nodes[1].pause()
+            time.sleep(8)  # both workers have left the paused node by then
+            pass_record(2)
+            send(processes_of(workers.running[0]), signal.SIGKILL)
+            killed_at = time.monotonic()
+            pass_record(3)
+            took = time.monotonic() - killed_at
+        print(f"the job resumed after {took:.1f} s")
+        assert took < 2
+        cluster.nodes[1].resume()
         keep(cluster)
 
 
