@@ -553,7 +553,9 @@ class NatsQueueProtocol final : public QueueProtocol {
     std::vector<ReceivedMessage> messages;
     for (NatsFrame frame = parse_nats_frame(response); frame.size > 0;
          frame = parse_nats_frame(response)) {
-      if (frame.is_message()) {  // the head is "MSG subject sid reply size"; acks go to `reply`
+      // The head of a delivery is "MSG subject sid reply size", and acks go to `reply`. A late
+      // response to the handshake has no such subject.
+      if (frame.is_message() && frame.head.contains(" $JS.ACK")) {
         const size_t end = frame.head.rfind(' ');
         const size_t begin = frame.head.rfind(' ', end - 1) + 1;
         messages.push_back(

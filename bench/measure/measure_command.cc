@@ -57,7 +57,8 @@ class ProgressPrinter {
     }
     print(line, false);
   }
-  void clear() { print("", false); }
+  // The space keeps the line blank in a recording that ignores escape sequences.
+  void clear() { print(" \r", false); }
 
  private:
   void print(const std::string& line, bool is_logged) {

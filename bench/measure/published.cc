@@ -33,7 +33,7 @@ constexpr OriginalLoad kOriginalLoads[] = {
     {"cache", kMesiReport, kMesiConditions, R"({"clients":200,"objects":10000})"},
     {"tasks", "the coordinator",
      "Each node of the coordinator had four vCPUs, 16 GB of memory and a network of 10 Gbit/s. Its "
-     "report does not give the number of clients, or say what one query returns.",
+     "query returned a list of 1,000 tasks, whereas the query here returns one task.",
      "{}"},
     {"streams", "the stream platform",
      "The stream platform ran its job in 12 slots between Kafka topics, on four cores with 16 GB "

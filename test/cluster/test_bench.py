@@ -172,7 +172,10 @@ def test_all_loads_run_with_tls_and_leave_only_the_other_data(root, tmp_path):
 
 
 def test_a_writer_on_the_prefix_can_measure_keys_and_locks(root):
-    writer = with_grants(root, "writer", "writer:mine/")
+    flags = ["--password-stdin", "--grant", "writer:mine/", "--deny", "dangerous"]
+    with root.start("user", "add", "ada", *flags, stdin=subprocess.PIPE) as process:
+        assert process.communicate("a long password", 120) and process.returncode == 0
+    writer = root.changed(QUORATE_TOKEN="", QUORATE_USER="ada", QUORATE_PASSWORD="a long password")
     summary = writer.output("bench", "all", *SHORT, "--prefix", "mine/")
     assert set(re.findall(r"^([a-z]+) +[a-z]+ +[\d,]+ ", summary, re.M)) == {"keys", "locks"}
     assert re.findall(r"^Left out (\w+):", summary, re.M) == LOADS[2:]
