@@ -408,6 +408,9 @@ bool LoadDriver::is_measurement_complete(Time::time_point now) const {
   if (plan_.inject_fault) {
     return std::ranges::all_of(objects_, &ObjectProgress::has_recovered);
   }
+  if (plan_.is_strict) {  // a benchmark divides by the count of each operation
+    return !std::ranges::contains(stats_.operations, uint64_t{0}, &OperationStats::count);
+  }
   return stats_.count() > 0;
 }
 
@@ -490,8 +493,11 @@ void LoadDriver::record(size_t operation, Time::time_point due, size_t object) {
   if (phase_ == LoadPhase::kWarmingUp) {
     return;
   }
-  stats_.longest_pause_ms =
-      std::max(stats_.longest_pause_ms, seconds_between(pause_begin, now) * 1e3);
+  // After the end, there is no other work that could interrupt the wait for a last operation.
+  if (!has_ended() || seconds_between(stats_.begin, pause_begin) < stats_.seconds) {
+    stats_.longest_pause_ms =
+        std::max(stats_.longest_pause_ms, seconds_between(pause_begin, now) * 1e3);
+  }
   const uint64_t latency = nanos_between(due, now);
   stats_.operations[operation].latency.record(latency);
   if (phase_ == LoadPhase::kMeasuring) {

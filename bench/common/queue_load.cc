@@ -59,7 +59,7 @@ class QueueLoad {
     }
     const bool is_http = options_.make_protocol()->is_http();
     LoadDriver& driver = driver_.emplace(plan, is_http ? LoadProtocol::kHttp : LoadProtocol::kResp,
-                                         operations, options_.queues.size());
+                                         operations, 2 * options_.queues.size());
     enqueue_pacer_ = {plan.per_second};
     dequeue_pacer_ = {options_.backlog > 0 ? plan.per_second : 0};
     for (uint32_t number = 0; number < options_.producers; ++number) {
@@ -203,7 +203,8 @@ class QueueLoad {
     if (message.is_sent) {
       --undelivered_;
     }
-    driver_->record(QueueLoadResult::kDeliver, message.due, queue);
+    // The deliveries of a queue may pause while its enqueues go on.
+    driver_->record(QueueLoadResult::kDeliver, message.due, options_.queues.size() + queue);
   }
 
   Async<> check_deliveries() {
