@@ -81,7 +81,8 @@ def figures_of(per_real_second, slowdown, counts, busy_nodes):
 @contextlib.contextmanager
 def started_load(cluster, flags, warm_up, duration):
     addresses = ",".join(f"127.0.0.1:{node.http}" for node in cluster.nodes.values())
-    command = f"bench {flags} --node {addresses} --json --name queue --timeout {10 * SLOWDOWN}s"
+    command = f"bench {flags} --node {addresses} --json --developer-name queue"
+    command += f" --timeout {10 * SLOWDOWN}s"
     command += f" --warm-up {warm_up * 1000:.0f}ms --duration {duration * 1000:.0f}ms"
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     with subprocess.Popen([BINARY, *command.split()], text=True, **pipes) as process:

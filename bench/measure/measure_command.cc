@@ -32,7 +32,8 @@ constexpr auto kInterrupted = static_cast<ExitCode>(system::kExitBySignal + SIGI
 
 // Benchmarks that compare runs need the same names each time. Users must not choose one, because
 // the run removes all objects with its name.
-constexpr cli::FlagSpec kFixedNameFlag = {"--name", "NAME", "the name of the run's objects"};
+constexpr cli::FlagSpec kFixedNameFlag = {"--developer-name", "NAME",
+                                          "the name of the run's objects"};
 
 // Shows the progress on standard error: in a terminal as one line that changes, and otherwise as
 // one line for each step. With --json, a program can also see when each step begins and ends.

@@ -147,8 +147,8 @@ Result<MeasureSettings> read_settings(std::string_view load, const cli::Argument
     return invalid_flag("--prefix", str_format("at most {} letters, digits and characters of -_./",
                                                kPrefixBytesMax));
   }
-  settings.name =
-      arguments.value("--name").value_or(prefix + client::new_idempotency_key().substr(0, 8));
+  settings.name = arguments.value("--developer-name")
+                      .value_or(prefix + client::new_idempotency_key().substr(0, 8));
   settings.stream_pool = arguments.value("--pool").value_or("default");
   settings.report_path = arguments.value("--report").value_or("");
   return settings;
