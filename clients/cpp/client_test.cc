@@ -350,6 +350,9 @@ TEST(wire_client, calls_on_a_key_stay_in_order_when_their_leader_passes_its_firs
   });
   given.report_leader(leader.address());
   const auto client = patient_client_of({given.address()});
+  while (client->nodes().size() < 2) {  // else the first call could block the request for the map
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
   std::vector<Pending<Reply>> calls;
   while (!is_first_done) {
     calls.push_back(client->write({"INCR", "k"}));

@@ -177,7 +177,7 @@ class VerbLockBackend : public LockBackend {
  public:
   // REQUIRES: `options.owner` is set.
   explicit VerbLockBackend(const LockSessionOptions& options)
-      : domain_(options.domain), owner_(*options.owner) {}
+      : domain_(options.domain), owner_(*options.owner), may_share_owner_(options.join) {}
 
   Result<Duration> lease() override {
     return send(lock::GetOwner{owner_ref()},
@@ -225,8 +225,9 @@ class VerbLockBackend : public LockBackend {
     const Result<std::optional<uint64_t>> token =
         send(lock::GetWait{owner_ref()}, to_token, CallerKind::kReleaser);
     RETURN_IF_ERROR(token);
-    if (token->has_value()) {
-      return **token;
+    // The holds of a shared owner prove nothing, because they include those of other sessions.
+    if (token->has_value() || may_share_owner_) {
+      return token->value_or(0);
     }
     // The cluster keeps only the last wait of an owner, and another thread has begun a new one.
     const Result<AcquireOutcome> derived = query_outcome(request, CallerKind::kReleaser);
@@ -294,6 +295,7 @@ class VerbLockBackend : public LockBackend {
 
   const lock::DomainId domain_;
   const std::string owner_;
+  const bool may_share_owner_;
 };
 
 // The key in which a barrier counts arrivals. The clients of all languages use the same key.

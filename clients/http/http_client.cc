@@ -597,7 +597,11 @@ Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
       last_error = failure_of(outcome, target_node);
       state_->avoided_nodes().add(target_node);
     }
-    if (!last_error.ok() && info_of(last_error.code()).retry == RetrySafety::kNo) {
+    // A rejected certificate may concern only this address.
+    const bool may_try_another_node =
+        outcome.progress != SendProgress::kAnswered && !has_begun && state_->has_usable_node();
+    if (!last_error.ok() && info_of(last_error.code()).retry == RetrySafety::kNo &&
+        !may_try_another_node) {
       return last_error;
     }
     state_->switch_node(nullptr);  // a node ends a stream only if it cannot continue

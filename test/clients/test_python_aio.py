@@ -271,6 +271,7 @@ def test_the_sync_and_async_clients_support_tls_and_authentication(directory, tm
     async def work(address):
         async with aio.Client(address, token="r" * 48, timeout=30, **certs) as db:
             assert (await db.get("tls")).value == b"x" * 300_000
+        async with aio.Client(address, token="r" * 48, timeout=30, **certs) as db:
             watch = db.watch("tls")
             assert (await watch.__anext__()).kind == "ready"
             await watch.aclose()
@@ -285,11 +286,15 @@ def test_the_sync_and_async_clients_support_tls_and_authentication(directory, tm
             assert next(changes).kind == "ready"
             changes.close()
         run(work(address))
-        # The certificate does not name the first address, although it leads to the same node.
-        both = f"{address.replace('127.0.0.1', '127.1')},{address}"
-        run(work(both))
-        with quorate.Client(both, token="r" * 48, timeout=30, **certs) as db:
+        # All three lead to the same node, but its certificate does not name the first. The third
+        # takes over if the second times out on a stalled machine.
+        hosts = ("127.1", "127.0.0.1", "localhost")
+        several = [f"https://{host}:{made.nodes[1].http}" for host in hosts]
+        run(work(several))
+        with quorate.Client(several, token="r" * 48, timeout=30, **certs) as db:
             assert db.exists("tls")
+        with quorate.Client(several, token="r" * 48, timeout=30, **certs) as db:
+            assert next(db.watch("tls")).kind == "ready"
         with quorate.Client(address, timeout=5, **certs) as db:
             with pytest.raises(quorate.Unauthenticated):
                 db.get("tls")
@@ -297,3 +302,5 @@ def test_the_sync_and_async_clients_support_tls_and_authentication(directory, tm
         with quorate.Client(address, tls=True, timeout=5) as db:
             with pytest.raises(quorate.Unauthenticated, match="certificate"):
                 db.get("tls")
+            with pytest.raises(quorate.Unauthenticated, match="certificate"):
+                next(db.watch("tls"))

@@ -18,6 +18,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "clients/py
 import quorate
 import quorate.aio
 from quorate import _async_transport, _nodes, _transport
+from quorate._keys import Keys
 from quorate._leaders import Home, Leaders, home_of
 from quorate._nodes import Node, Route
 
@@ -87,7 +88,7 @@ def wait_until_direct(cluster, attempts, use):
     def is_direct():
         attempts.clear()
         use()
-        return all(port == cluster.nodes[leader].http for port, leader in attempts)
+        return set(attempts) <= {(node.http, node.number) for node in cluster.nodes.values()}
 
     wait_until(is_direct, 120)
     assert attempts
@@ -126,6 +127,18 @@ def test_a_few_wrong_guesses_reveal_all_ranges_of_slots():
         leaders.record(Home(None, slot), group, group)
     assert wrong < 400
     assert leaders.of(Home(b"other", 0)) is None
+
+
+def test_a_call_on_several_partitions_does_not_change_the_map_of_slots():
+    """Its response names only one of their groups."""
+    keys, leaders = Keys({}), Leaders()
+    put = keys.put("a", "1", {}, {}).home
+    leaders.record(keys.get_many(["a", "b"]).home, "1", "first")
+    assert leaders.of(put) == "first"  # most keyspaces have only one partition
+    leaders.record(keys.get_many(["{a}1", "{a}2"]).home, "2", "second")
+    for call in (keys.get_many(["a", "b"]), keys.delete_range("a", None), keys.stats()):
+        leaders.record(call.home, "1", "first")
+        assert leaders.of(call.home) == leaders.of(put) == "second"
 
 
 def test_a_name_has_the_slot_that_redis_cluster_gives_it():

@@ -219,6 +219,33 @@ def test_tls_admits_only_clients_with_a_trusted_certificate(directory, certifica
         assert all(node.running for node in cluster.nodes.values())
 
 
+def test_programs_skip_an_address_that_the_certificate_does_not_name(directory, certificates):
+    """127.1 leads to the same node as 127.0.0.1."""
+    authority = ["--tls-authority", str(certificates[0] / "ca.pem")]
+    with Cluster(directory, count=1, settings={"tls.directory": str(certificates[0])}) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        http = [*authority, "--node", f"127.1:{node.http},127.0.0.1:{node.http}"]
+        wait_until(lambda: quorate("kv", "put", "k", "v", *http).returncode == 0, 120)
+
+        def watch_sees_a_change():
+            watch = [BINARY, "kv", "watch", "k", "--count", "1", *http]
+            with subprocess.Popen(watch, stdout=subprocess.DEVNULL) as watcher:
+                while watcher.poll() is None:
+                    quorate("kv", "put", "k", "v", *http)
+            return watcher.returncode == 0
+
+        wait_until(watch_sees_a_change, 120)
+
+        def export_error(*hosts):
+            nodes = ",".join(f"{host}:{node.resp}" for host in hosts)
+            words = ["stream", "export", "absent", "--cluster", nodes, *authority]
+            return quorate(*words, cwd=directory).stderr
+
+        wait_until(lambda: "there is no job" in export_error("127.1", "127.0.0.1"), 120)
+        wait_until(lambda: "hostname mismatch" in export_error("127.1", "127.0.1"), 120)
+
+
 def test_both_client_ports_end_tls_with_close_notify(directory, certificates):
     with Cluster(directory, count=1, settings={"tls.directory": str(certificates[0])}) as cluster:
         node, context = cluster.nodes[1], trusting(certificates[0])

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Black-box tests of locks over HTTP, with Redis clients and from Python."""
 
+import asyncio
 import contextlib
 import json
 import os
@@ -471,6 +472,39 @@ def test_a_joined_session_does_not_release_a_lock_reacquired_after_a_forced_rele
                 old.release()
         with pytest.raises(quorate.LockBusy):
             other.acquire("py/joined", wait=0)
+
+
+def test_a_cancelled_wait_does_not_release_the_permit_of_a_joined_session(shared, monkeypatch):
+    """The cluster keeps only the last wait of an owner, and another session begins a new one."""
+    from quorate import _async_transport, aio  # locking.py has put the package on the path
+
+    send = _async_transport.Transport.send
+
+    async def send_and_replace_the_wait(transport, call, timeout=None):
+        result = await send(transport, call, timeout)
+        if call.path.endswith("/cancel"):
+            body = {"owner": "py/pair", "wait": "600s", "background": True}
+            assert post(shared.nodes[1], "/v1/locks/py-busy/acquire", body).ok
+            assert post(shared.nodes[1], "/v1/locks/py-busy/release", {"owner": other.owner}).ok
+        return result
+
+    async def cancel_a_wait():
+        options = {"owner": "py/pair", "lease": 600, "join": True, "timeout": 60}
+        joined = await aio.LockSession(nodes_of(shared), **options).__aenter__()
+        waiting = asyncio.ensure_future(joined.acquire_permits("py-pair", limit=2))
+        await asyncio.to_thread(wait_for_waiter, shared, "py-pair")
+        waiting.cancel()
+        await asyncio.wait([waiting])
+        await joined.acquire("py-flushed", wait=60)  # it first completes the undo
+        assert "py/pair" in [holder.owner for holder in (await joined.info("py-pair")).holders]
+        await joined.close()
+
+    monkeypatch.setattr(_async_transport.Transport, "send", send_and_replace_the_wait)
+    with session(shared, owner="py/pair", lease=600) as a, session(shared, lease=600) as other:
+        for holder in (a, other):
+            holder.acquire_permits("py-pair", limit=2)
+        other.acquire("py-busy")
+        asyncio.run(cancel_a_wait())
 
 
 def test_releasing_several_locks_releases_those_that_are_still_held(shared):

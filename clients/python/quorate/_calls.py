@@ -260,9 +260,7 @@ class Retry:
 
     def rejected_certificate(self, node: Node, error: Unauthenticated) -> None:
         """Raises the error, unless another node may have a certificate that the client trusts."""
-        self._route.avoid(node)
-        self._route.leave(node)
-        if not self._route.has_usable_alternative(node):
+        if not leave_untrusted_node(self._route, node, error):
             raise self.final_error(error) from None
 
     def final_error(self, error: Error) -> Error:
@@ -300,6 +298,15 @@ class Retry:
             raise self.final_error(last)
         self._last_error = last
         return last
+
+
+def leave_untrusted_node(route: Route, node: Node, error: Unauthenticated) -> bool:
+    """Returns True if the error concerns only the certificate of `node`, and another is usable."""
+    if not isinstance(error.__cause__, ssl.SSLCertVerificationError):
+        return False
+    route.avoid(node)
+    route.leave(node)
+    return route.has_usable_alternative(node)
 
 
 def is_forgotten(error: Error) -> bool:

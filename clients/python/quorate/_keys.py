@@ -4,7 +4,7 @@
 import copy
 import json
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, TypedDict, cast, get_args
 from urllib.parse import unquote_to_bytes, urlencode
 
@@ -294,19 +294,20 @@ class Keys:
         query: Query | None = None,
     ) -> Call[T]:
         call = self.write("POST", "/v1/kv:" + verb, parse, query, json.dumps(body).encode())
-        return call.at(home_of(first_key(body), self._keyspace))
+        return call.at(home_of_body(body, self._keyspace))
 
     def read_json[T](
         self, verb: str, body: Mapping[str, Any], parse: Callable[[Response], T]
     ) -> Call[T]:
         call = self.read("POST", "/v1/kv:" + verb, parse, json.dumps(body).encode())
-        return call.at(home_of(first_key(body), self._keyspace) if self._reads_at_leader else None)
+        return call.at(home_of_body(body, self._keyspace) if self._reads_at_leader else None)
 
     def _home_of(self, path: str) -> Home | None:
         if not path.startswith("/v1/kv"):
             return self._object_home
-        key = path.split("/")[3] if path.startswith("/v1/kv/") else ""
-        return home_of(unquote_to_bytes(key), self._keyspace)
+        if not path.startswith("/v1/kv/"):
+            return Home(self._keyspace, 0, is_exact=False)
+        return home_of(unquote_to_bytes(path.split("/")[3]), self._keyspace)
 
     def _items(self, verb: str, body: Mapping[str, Any]) -> Pages[Item]:
         return Pages(lambda more, parse: self.read_json(verb, {**body, **more}, parse), _item_page)
@@ -371,13 +372,20 @@ def idempotency_header() -> dict[str, str]:
     return {"Idempotency-Key": os.urandom(16).hex()}
 
 
-def first_key(body: Mapping[str, Any]) -> bytes:
-    """Returns the key that decides where a request goes. All keys of a transaction or a batch are
-    usually in one partition."""
+def home_of_body(body: Mapping[str, Any], keyspace: bytes) -> Home:
+    """Returns the home of the first key in a request, or else that of its prefix."""
+    homes = (home_of(key, keyspace) for key in _keys_in(body))
+    if (first := next(homes, None)) is None:
+        return home_of(get_bytes(body, "prefix") or b"", keyspace)._replace(is_exact=False)
+    return first._replace(is_exact=all(home == first for home in homes))
+
+
+def _keys_in(body: Mapping[str, Any]) -> Iterator[bytes]:
+    if key := get_bytes(body, "key") or get_bytes(body, "name"):
+        yield key
     for field in ("keys", "items", "compare", "then", "else"):
-        if rows := body.get(field):
-            return to_bytes(rows[0]) if isinstance(rows[0], str) else first_key(rows[0])
-    return get_bytes(body, "key") or get_bytes(body, "name") or get_bytes(body, "prefix") or b""
+        for row in body.get(field, ()):
+            yield from [row.encode()] if isinstance(row, str) else _keys_in(row)
 
 
 def _string(item: Item) -> Item:

@@ -18,6 +18,7 @@ class Home(NamedTuple):
 
     keyspace: bytes | None
     slot: int
+    is_exact: bool = True  # False if the call may also concern other slots
 
 
 def home_of(name: bytes, keyspace: bytes | None = None) -> Home:
@@ -36,7 +37,9 @@ class Leaders:
 
     def record(self, home: Home, group: str, leader: str) -> None:
         self._by_group[group] = leader
-        if self._group_of(home) != group:
+        # The response to a call on several partitions names any one of them. It is still a good
+        # first guess, because most keyspaces have only one.
+        if self._group_of(home) != group and (home.is_exact or home.keyspace not in self._samples):
             samples = [row for row in self._samples.get(home.keyspace, ()) if row[0] != home.slot]
             bisect.insort(samples, (home.slot, group))
             self._samples[home.keyspace] = samples

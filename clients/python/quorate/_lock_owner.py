@@ -463,10 +463,9 @@ class Owner:
                 self.domain.write("POST", self._path + "/cancel", {"ticket": ticket})
             )
             wait = await transport.send(self.domain.read(self._path + "/wait"))
-            if wait.get("ticket") == ticket:
-                token = wait["token"] if wait["state"] == "granted" else 0
-            else:  # another thread has begun a new wait, and the cluster keeps only the last one
-                token = attempt.token_in((await self._read_holds(transport))[0])
+            token = (
+                wait["token"] if (wait["state"], wait.get("ticket")) == ("granted", ticket) else 0
+            )
         if token and attempt.request.is_upgrade:
             self._set_token(to_bytes(attempt.request.names[0]), token)
         elif token:

@@ -10,8 +10,8 @@ from typing import Any, TypedDict
 from ._calls import Call
 from ._http import Response
 from ._info import Backing, CacheInfo, Eviction, decode
-from ._keys import Keys, first_key
-from ._leaders import Home, home_of
+from ._keys import Keys, home_of_body
+from ._leaders import home_of
 from ._types import (
     Duration,
     Item,
@@ -92,7 +92,7 @@ class Region:
     def put(self, key: Text, value: Text, ttl: Duration | None) -> Call[int]:
         return self._keys.write(
             "PUT", self._path_of(key), _field("version"), expiry(ttl), to_bytes(value)
-        ).at(self._home_of(key))
+        ).at(home_of(to_bytes(key), to_bytes(self._name)))
 
     def delete(self, keys: Iterable[Text]) -> Call[int]:
         return self._post("delete_many", _keys_of(keys), _field("count"))
@@ -186,10 +186,7 @@ class Region:
     ) -> Call[T]:
         return self._keys.write(
             "POST", f"{self._path}/{verb}", parse, {}, json.dumps(body).encode()
-        ).at(self._home_of(first_key(body)))
-
-    def _home_of(self, key: Text) -> Home:
-        return home_of(to_bytes(key), to_bytes(self._name))
+        ).at(home_of_body(body, to_bytes(self._name)))
 
 
 def _field(name: str) -> Callable[[Response], Any]:

@@ -23,6 +23,7 @@ from ._calls import (
     Watch,
     Watchdog,
     is_success,
+    leave_untrusted_node,
 )
 from ._errors import Unauthenticated, Unavailable
 from ._http import Reader, Response
@@ -126,6 +127,9 @@ class Transport:
                     return
                 watchdog.failed(error)
                 self._route.avoid(node)
+            except Unauthenticated as error:
+                if not leave_untrusted_node(self._route, node, error):
+                    raise
             self._route.leave(node)
             self._check_avoided_nodes()
             time.sleep(0.05)
