@@ -8,10 +8,11 @@
 # is QUORATE_TOKEN. A TTL is in seconds. No function emits telemetry.
 #
 # All processes share at most 8 connections for each token. The pool starts with the first call, and
-# needs no place in your supervision tree. After {:error, :timeout}, a write may or may not have been
-# applied; the next call connects to another node. An error that Concord does not have is the
-# server's message, as a string. A call with a long timeout also gets {:error, :timeout} after about
-# 5 s, if its node is silent or cut off while another one works.
+# needs no place in your supervision tree. Within seconds, it moves to the leader of the keys, if
+# CONCORD_NODES lists the address that this node advertises. After {:error, :timeout}, a write may
+# or may not have been applied; the next call connects to another node. An error that Concord does
+# not have is the server's message, as a string. A call with a long timeout also gets {:error,
+# :timeout} after about 5 s, if its node is silent or cut off while another one works.
 defmodule Concord do
   @timeout_ms 5_000
   @key_bytes_max 1024
@@ -214,6 +215,7 @@ defmodule Concord.Pool do
   alias Concord.Connection
 
   @connections_per_token 8
+  @leader_check_interval_ms 5_000
 
   @doc "Returns the first error, or else the reply to the last command."
   def request(token, commands, timeout) do
@@ -235,23 +237,41 @@ defmodule Concord.Pool do
   @impl true
   def init(state), do: {:ok, state}
 
-  # The state has the connections by their keys, and the index of each token's node.
+  # The state has the connections by their keys, and the route of each token.
   @impl true
-  def handle_call({{token, _} = key, request}, from, {connections, indexes}) do
+  def handle_call({{token, _} = key, request}, from, {connections, routes}) do
     connections = Map.put_new_lazy(connections, key, fn -> Connection.start_link(key) end)
-    send(connections[key], {:request, %{request | from: from, node_index: Map.get(indexes, token, 0)}})
-    {:noreply, {connections, indexes}}
+    route = check_leader(token, routes[token] || route(0))
+    send(connections[key], {:request, %{request | from: from, node_index: route.node_index}})
+    {:noreply, {connections, Map.put(routes, token, route)}}
   end
 
   @impl true
-  def handle_info({:moved, token, index}, {connections, indexes}),
-    do: {:noreply, {connections, Map.update(indexes, token, index, &max(&1, index))}}
+  def handle_info({:moved, token, index}, {connections, routes}),
+    do: {:noreply, {connections, Map.update!(routes, token, &route(max(&1.node_index, index)))}}
 
   # The connection still serves the requests that were sent to it before :stop.
-  def handle_info({:idle, key, connection}, {connections, indexes}) do
+  def handle_info({:idle, key, connection}, {connections, routes}) do
     send(connection, :stop)
     connections = if connections[key] == connection, do: Map.delete(connections, key), else: connections
-    {:noreply, {connections, indexes}}
+    {:noreply, {connections, routes}}
+  end
+
+  defp route(index), do: %{node_index: index, checked_at: System.monotonic_time(:millisecond)}
+
+  # Each check has its own process, so that an unreachable leader delays no request.
+  defp check_leader(token, %{node_index: index} = route) do
+    if System.monotonic_time(:millisecond) - route.checked_at < @leader_check_interval_ms do
+      route
+    else
+      pool = self()
+
+      spawn(fn ->
+        with {:ok, leader} <- Connection.find_leader(token, index), do: send(pool, {:moved, token, leader})
+      end)
+
+      route(index)
+    end
   end
 end
 
@@ -276,6 +296,21 @@ defmodule Concord.Connection do
   def start_link({token, _} = key) do
     pool = self()
     spawn_link(fn -> loop(%{pool: pool, key: key, token: token, socket: nil, node_index: 0}) end)
+  end
+
+  @doc "Returns the next index after `index` that stands for the leader, if that is another node."
+  def find_leader(token, index) do
+    state = %{token: token, socket: nil, node_index: index}
+
+    with true <- length(nodes()) > 1,
+         {:ok, [[_, _, [host, port | _] | _]]} <- ask(state, 0, ["KV.SLOTS"]),
+         leader when leader != nil <- Enum.find_index(nodes(), &(&1 == "#{host}:#{port}")),
+         offset when offset > 0 <- Integer.mod(leader - index, length(nodes())),
+         true <- healthy?(state, offset) do
+      {:ok, index + offset}
+    else
+      _ -> :error
+    end
   end
 
   defp loop(state) do
@@ -379,17 +414,22 @@ defmodule Concord.Connection do
 
   # A node that is cut off from the majority reports the role "replica".
   defp healthy?(state, offset) do
+    with {:ok, fields} <- ask(state, offset, ["HELLO"]), do: "replica" not in fields, else: (_ -> false)
+  end
+
+  # Sends a command on a new connection, to the node that comes `offset` places after the current one.
+  defp ask(state, offset, command) do
     deadline = now() + @login_timeout_ms
     {login, check} = log_in(%{state | socket: nil, node_index: state.node_index + offset}, deadline)
 
-    hello =
+    result =
       with {:ok, _} <- login do
-        :gen_tcp.send(check.socket, encode(["HELLO"]))
+        :gen_tcp.send(check.socket, encode(command))
         read_result(check, 1, deadline)
       end
 
     close(check)
-    with {:ok, fields} <- hello, do: "replica" not in fields, else: (_ -> false)
+    result
   end
 
   defp leave_node(state) do

@@ -195,6 +195,25 @@ def test_the_elixir_example_defines_the_functions_of_concord(shared):
     )
 
 
+@pytest.mark.soak
+def test_the_elixir_example_moves_to_the_leader(shared):
+    leader = shared.wait_settled().leader()
+    ports = [shared.followers()[0].resp, 1, leader.resp]
+    program = f"""
+        Enum.find(1..600, fn _ ->
+          Process.sleep(100)
+          {{:ok, info}} = Concord.Pool.request(nil, [["INFO", "server"]], 60_000)
+          info =~ "tcp_port:{leader.resp}"
+        end) || System.halt(1)"""
+    subprocess.run(
+        ["elixir", "-r", "examples/concord.exs", "-e", program],
+        cwd=ROOT,
+        env={**os.environ, "CONCORD_NODES": ",".join(f"127.0.0.1:{port}" for port in ports)},
+        timeout=300,
+        check=True,
+    )
+
+
 # ---- the synchronization system with the MESI cache ----------------------------------------------
 
 
