@@ -345,7 +345,8 @@ void Api<M>::propose_to(GroupId group, const Command& command, const CallOptions
     // idempotency key with a different request. With a separate key for each epoch, the retry gets
     // a retryable routing error instead.
     const CallOptions keyed_options = {.timeout = options.timeout,
-                                       .key = options.key.for_epoch(command.epoch())};
+                                       .key = options.key.for_epoch(command.epoch()),
+                                       .claim = options.claim};
     send_command(group, encodable<typename M::Command>(command), keyed_options,
                  make_decoding_callback(done));
   } else {

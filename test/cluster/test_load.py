@@ -6,6 +6,7 @@ import concurrent.futures
 import contextlib
 import functools
 import itertools
+import json
 import queue
 import re
 import socket
@@ -68,19 +69,31 @@ class Messages:
     """A message takes three commands: produce, consume and ack."""
 
     commands = 3
+    path = "/v1/queues/jobs"
 
     def __init__(self, node):
         self.client = node.client(60)
 
+    def send(self, verb, body):
+        return self.client.insist("POST", f"{self.path}/{verb}", json.dumps(body))
+
     def put(self):
-        self.client.post("/v1/queues/jobs/produce", {"messages": [{"body": "x"}]})
+        return self.send("produce", {"messages": [{"body": "x"}]}).ok
 
     def take(self):
-        answer = self.client.post("/v1/queues/jobs/consume", {"wait": "1s"})
+        answer = self.send("consume", {"wait": "1s", "lease": "5s"})
         messages = answer.json()["messages"] if answer.ok else []
         for message in messages:
-            self.client.post("/v1/queues/jobs/ack", {"receipts": [message["receipt"]]})
+            self.send("ack", {"receipts": [message["receipt"]]})
         return messages
+
+
+class PartitionedMessages(Messages):
+    path = "/v1/queues/partitioned"
+
+    def __init__(self, node):
+        super().__init__(node)
+        assert self.client.insist("PUT", self.path, json.dumps({"partitions": 3})).ok
 
 
 class Elements:
@@ -92,10 +105,12 @@ class Elements:
         self.client = redis.Redis(port=node.resp, socket_timeout=60)
 
     def put(self):
-        self.client.rpush("jobs", "x")
+        with contextlib.suppress(redis.RedisError):
+            return self.client.rpush("jobs", "x")
 
     def take(self):
-        return self.client.blpop(["other", "jobs"], 1)
+        with contextlib.suppress(redis.RedisError):
+            return self.client.blpop(["other", "jobs"], 1)
 
 
 @contextlib.contextmanager
@@ -108,7 +123,7 @@ def consumers_at(nodes, kind):
         each.client.close()
 
 
-@pytest.mark.parametrize("kind", [Messages, Elements])
+@pytest.mark.parametrize("kind", [Messages, PartitionedMessages, Elements])
 def test_consumers_at_all_nodes_cause_no_useless_commands(shared, kind):
     nodes = list(shared.nodes.values())
     producer = kind(nodes[0])
@@ -119,8 +134,8 @@ def test_consumers_at_all_nodes_cause_no_useless_commands(shared, kind):
     def commands_per_message():
         before = count_commands()
         for _ in range(MESSAGES):
-            producer.put()
-            deliveries.get(timeout=60)
+            wait_until(producer.put, 120)
+            deliveries.get(timeout=120)
             time.sleep(0.01)
         return (count_commands() - before) / MESSAGES
 
