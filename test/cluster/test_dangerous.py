@@ -359,6 +359,8 @@ def test_a_command_that_its_group_rejects_is_not_logged_as_a_change(node):
         ("SCRIPT", "FLUSH", "SOON"),
         ("FUNCTION", "RESTORE", "garbage"),
         ("CONFIG", "SET", "maxmemory-policy", "none"),
+        ("CONFIG", "SET", "maxmemory-policy", "none", "timeout", "0"),
+        ("SLOWLOG", "GET", "some"),
         ("ACL", "SETUSER", "ada", "unknown-rule"),
         ("CLIENT", "KILL", "127.0.0.1:1"),
         ("CLIENT", "NO-EVICT", "perhaps"),

@@ -331,8 +331,11 @@ void run_diagnostic_if_allowed(Client& client, Arguments arguments, ReplyWriter&
   if (const std::string error = client.login().stale_rights_error(); !error.empty()) {
     return reply.error(error);
   }
-  client.audit(lower_case(arguments[0]) + " " + client.login().keyspace_name(), "requested");
+  const size_t reply_begin = reply.out().size();
   kRun(client, arguments, reply);
+  const bool has_failed = std::string_view(reply.out()).substr(reply_begin).starts_with('-');
+  client.audit(lower_case(arguments[0]) + " " + client.login().keyspace_name(),
+               has_failed ? "refused" : "requested");
 }
 
 constexpr CommandSpec kSlowlogSubcommands[] = {

@@ -238,6 +238,14 @@ void get_settings(const ReplyTarget& target, SettingValues settings, size_t from
                });
 }
 
+// True if CONFIG SET changes the memory limit or another keyspace setting before the one `at`.
+bool has_changes_before(const SettingValues& settings, size_t at) {
+  return next_keyspace_setting(settings, 0) < at ||
+         std::ranges::contains(
+             settings, SettingKind::kMemory,
+             [](const SettingValue& entry) { return entry.setting->kind; });
+}
+
 void set_settings(const ReplyTarget& target, const SettingValues& settings, size_t from) {
   if (const size_t at = next_keyspace_setting(settings, from); at < settings.size()) {
     const std::string_view words[] = {"_set", settings[at].name, settings[at].value};
@@ -248,8 +256,7 @@ void set_settings(const ReplyTarget& target, const SettingValues& settings, size
           if (!status.ok()) {
             target.fail(status);
           } else if (bytes.starts_with('-')) {
-            // A change of the memory limit or of an earlier setting has taken effect already.
-            target.audit_end(settings.size() == 1 ? Code::kInvalidArgument : Code::kOk);
+            target.audit_end(has_changes_before(settings, at) ? Code::kOk : Code::kInvalidArgument);
             target.finish([bytes](ReplyWriter& reply) { reply.out().append(bytes); });
           } else {
             set_settings(target, settings, at + 1);
