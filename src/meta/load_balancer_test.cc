@@ -135,6 +135,30 @@ TEST_F(LoadBalancerTest, leaders_come_to_rest_under_any_steady_load_with_noise) 
   }
 }
 
+// Equal loads put some moves close to a threshold, so noise decides when they happen.
+TEST_F(LoadBalancerTest, strong_noise_never_brings_back_an_earlier_placement) {
+  for (uint64_t seed = 1; seed <= 12; ++seed) {
+    Prng prng(seed);
+    bootstrap(3 + static_cast<uint32_t>(seed % 3), seed);
+    GroupLoads loads = busy_groups_of(NodeId(1));
+    std::set<std::vector<NodeId>> placements;
+    for (int second = 0; second < 1'800; ++second) {
+      for (auto& [id, load] : loads) {
+        load.writes = kBusy.writes * (65 + prng.below(71)) / 100;
+      }
+      if (offer(loads, 1) > 0 || second == 0) {
+        std::vector<NodeId> placement;
+        for (const auto& [id, load] : loads) {
+          placement.push_back(leader(id));
+        }
+        ASSERT_TRUE(placements.insert(placement).second) << seed;
+      }
+    }
+    EXPECT_GT(placements.size(), 1u) << seed;
+    EXPECT_LE(placements.size(), 1 + loads.size()) << seed;
+  }
+}
+
 TEST_F(LoadBalancerTest, pins_volatile_keys_and_unfit_nodes_win) {
   bootstrap(3);
   const GroupLoads loads = busy_groups_of(NodeId(1));
