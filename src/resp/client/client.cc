@@ -151,8 +151,9 @@ std::string Client::audit_action_of(const CommandTable::Entry& entry) const {
   return {};
 }
 
-ReplyTicket Client::begin_audited(const CommandTable::Entry& entry) {
-  const ReplyTicket ticket = begin(ConcurrencyClass::kExclusive);
+ReplyTicket Client::begin_audited(const CommandTable::Entry& entry,
+                                  ConcurrencyClass concurrency_class) {
+  const ReplyTicket ticket = begin(concurrency_class);
   if (std::string action = audit_action_of(entry); !action.empty()) {
     audit_start(ticket, std::move(action));
   }
@@ -242,7 +243,9 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
       [[fallthrough]];
     case ExecutionKind::kPipeline: return send(entry, arguments, route);
     case ExecutionKind::kImmediate: run_immediate(entry, arguments); break;
-    case ExecutionKind::kExclusive: action.start(*this, arguments, begin_audited(entry)); break;
+    case ExecutionKind::kExclusive:
+      action.start(*this, arguments, begin_audited(entry, concurrency_class));
+      break;
     case ExecutionKind::kBlocking:
       if (!context_.wait_queues.has_capacity(key_uses_.size())) {
         refuse("BUSY clients are blocked on too many keys on this node; name at most 64 keys");
@@ -254,7 +257,7 @@ Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arg
       break;
     case ExecutionKind::kEveryGroup:
       run_in_groups(context_.kv.groups_of(keyspace(), {}), arguments,
-                    make_reply_callback(begin_audited(entry)));
+                    make_reply_callback(begin_audited(entry, ConcurrencyClass::kExclusive)));
       break;
     case ExecutionKind::kStopScript: stop_scripts(begin(ConcurrencyClass::kExclusive)); break;
     case ExecutionKind::kContainer:

@@ -219,7 +219,8 @@ class Client final : public Session {
 
   void log_outcome(ReplyTicket ticket, Code outcome);
   [[nodiscard]] std::string audit_action_of(const CommandTable::Entry& entry) const;
-  [[nodiscard]] ReplyTicket begin_audited(const CommandTable::Entry& entry);
+  [[nodiscard]] ReplyTicket begin_audited(const CommandTable::Entry& entry,
+                                          ConcurrencyClass concurrency_class);
   void run_immediate(CommandTable::Entry& entry, Arguments arguments);
   [[nodiscard]] bool must_wait_for_rights();
   [[nodiscard]] bool must_wait_for_pause(const CommandSpec& spec);
