@@ -17,6 +17,8 @@ namespace {
 namespace json = boost::json;
 
 constexpr size_t kUsagePointsMax = 200;  // of a plot
+// The status of the cluster is polled at least this often.
+constexpr Duration kStatusIntervalMax = Duration::seconds(1);
 
 // Returns false if the thread must stop.
 bool sleep_unless_stopped(const std::stop_token& stop, Duration duration) {
@@ -67,6 +69,7 @@ Status ClusterMonitor::start(const json::object& status) {
     return {Code::kUnavailable, "the cluster is not ready; see 'quorate cluster status'"};
   }
   describe(status);
+  record_dead_nodes(status);
   for (Endpoint& endpoint : endpoints_) {
     threads_.emplace_back(
         [this, &endpoint](const std::stop_token& stop) { watch_endpoint(stop, endpoint); });
@@ -143,6 +146,7 @@ void ClusterMonitor::describe(const json::object& status) {
                      {"version", cli::get_bytes(node, "version")},
                      {"replicas", cli::get_number(node, "replicas")},
                      {"leaders", cli::get_number(node, "leaders")},
+                     {"alive", cli::get_flag(node, "alive")},
                      {"reachable", std::ranges::any_of(endpoints_, reaches_node)}});
   }
   description_ = {{"nodes", std::move(nodes)},
@@ -158,6 +162,24 @@ client::Options ClusterMonitor::options_for(const std::string& address) const {
   client::Options options = options_;
   options.nodes = {address};
   options.timeout = options.attempt_timeout = options_.timeout / 5;
+  options.discovery = nullptr;
+  options.on_retry = nullptr;
+  return options;
+}
+
+// These requests must outlast the failure of any node. A short --timeout is meant for those of the
+// load, and would leave no time for an election and a retry.
+client::Options ClusterMonitor::client_options() const {
+  client::Options options = options_;
+  options.nodes.clear();
+  for (const bool is_down : {false, true}) {
+    for (const Endpoint& endpoint : endpoints_) {
+      if (endpoint.is_down == is_down) {
+        options.nodes.push_back(endpoint.http.text());
+      }
+    }
+  }
+  options.timeout = std::max(options.timeout, client::Options().timeout);
   options.discovery = nullptr;
   options.on_retry = nullptr;
   return options;
@@ -225,7 +247,12 @@ std::vector<uint32_t> ClusterMonitor::choose_groups(uint32_t count) const {
 
 void ClusterMonitor::watch_endpoint(const std::stop_token& stop, Endpoint& endpoint) {
   client::Options options = options_for(endpoint.http.text());
-  options.on_retry = [&endpoint](const Status&, Duration) { endpoint.is_down = true; };
+  options.on_retry = [this, &endpoint](const Status&, Duration elapsed) {
+    endpoint.is_down = true;
+    if (endpoint.is_preferred) {
+      record_outage(endpoint.node, elapsed);
+    }
+  };
   client::HttpClient http(options);
   do {
     const json::object response = fetch_object(http, "/cluster/metrics", stop);
@@ -242,14 +269,16 @@ void ClusterMonitor::watch_endpoint(const std::stop_token& stop, Endpoint& endpo
 }
 
 void ClusterMonitor::watch_leaders(const std::stop_token& stop) {
-  const Duration interval = std::min(sample_interval() / 2, Duration::seconds(1));
+  const Duration interval = std::min(sample_interval() / 2, kStatusIntervalMax);
   for (size_t turn = 0; sleep_unless_stopped(stop, Duration::millis(10)); ++turn) {
     const Endpoint& endpoint = endpoints_[turn % endpoints_.size()];
     client::HttpClient http(options_for(endpoint.http.text()));
     const auto should_leave = [&] { return stop.stop_requested() || endpoint.is_down; };
     while (!should_leave()) {
-      update_leaders(cli::response_object(http.call(
-          {.target = "/cluster/status", .idempotent = true, .is_cancelled = should_leave})));
+      const json::object status = cli::response_object(http.call(
+          {.target = "/cluster/status", .idempotent = true, .is_cancelled = should_leave}));
+      update_leaders(status);
+      record_dead_nodes(status);
       sleep_unless_stopped(stop, interval);
     }
   }
@@ -270,6 +299,41 @@ void ClusterMonitor::update_leaders(const json::object& status) {
       elections_.push_back({Time::now(), id, leader});
     }
   }
+}
+
+// This also covers the nodes that are not reached directly.
+void ClusterMonitor::record_dead_nodes(const json::object& status) {
+  for (const json::value& node : cli::get_list(status, "nodes")) {
+    if (!cli::get_flag(node.as_object(), "alive")) {
+      record_outage(cli::get_number(node.as_object(), "id"), {});
+    }
+  }
+}
+
+// The node counts as down until the next poll.
+void ClusterMonitor::record_outage(uint64_t node, Duration elapsed) {
+  const std::lock_guard lock(mutex_);
+  const TimeSpan outage = {Time::now() - std::chrono::nanoseconds(elapsed.nanos()),
+                           Time::now() + std::chrono::nanoseconds(kStatusIntervalMax.nanos())};
+  std::vector<TimeSpan>& outages = outages_[node];
+  if (outages.empty() || outages.back().end < outage.begin) {
+    outages.push_back(outage);
+  }
+  outages.back().end = outage.end;
+}
+
+json::array ClusterMonitor::down_nodes(TimeSpan span) const {
+  const std::lock_guard lock(mutex_);
+  const auto overlaps = [span](const TimeSpan& outage) {
+    return outage.begin <= span.end && outage.end >= span.begin;
+  };
+  json::array nodes;
+  for (const auto& [node, outages] : outages_) {
+    if (std::ranges::any_of(outages, overlaps)) {
+      nodes.push_back(node);
+    }
+  }
+  return nodes;
 }
 
 json::array ClusterMonitor::elections(TimeSpan span) const {

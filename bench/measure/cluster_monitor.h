@@ -42,6 +42,8 @@ class ClusterMonitor {
   // requests are divided equally among `groups`.
   [[nodiscard]] Result<LoadTarget> target(LoadProtocol protocol, Route route,
                                           const std::vector<uint32_t>& groups) const;
+  // Returns the options for the requests that prepare, check and remove the objects of a load.
+  [[nodiscard]] client::Options client_options() const;
   // Returns the groups that hold data, in the order of their hash slots.
   [[nodiscard]] const std::vector<uint32_t>& data_groups() const { return data_groups_; }
   // Returns up to `count` data groups, whose leaders are spread evenly over the nodes.
@@ -52,6 +54,7 @@ class ClusterMonitor {
   [[nodiscard]] const boost::json::object& description() const { return description_; }
   // These return what happened within `span`, with times from its beginning.
   [[nodiscard]] boost::json::array elections(TimeSpan span) const;
+  [[nodiscard]] boost::json::array down_nodes(TimeSpan span) const;
   [[nodiscard]] boost::json::array resource_usage(TimeSpan span) const;
 
  private:
@@ -89,6 +92,9 @@ class ClusterMonitor {
   void watch_endpoint(const std::stop_token& stop, Endpoint& endpoint);
   void watch_leaders(const std::stop_token& stop);
   void update_leaders(const boost::json::object& status);
+  void record_dead_nodes(const boost::json::object& status);
+  // Records that a node has been down for at least `elapsed`.
+  void record_outage(uint64_t node, Duration elapsed);
   [[nodiscard]] client::Options options_for(const std::string& address) const;
   [[nodiscard]] Duration sample_interval() const { return options_.timeout / 20; }
 
@@ -100,9 +106,10 @@ class ClusterMonitor {
   std::map<uint64_t, GroupView> groups_;  // has all its keys before the threads start
   std::vector<uint32_t> data_groups_;
 
-  mutable std::mutex mutex_;  // guards the next two members
+  mutable std::mutex mutex_;  // guards the next three members
   std::vector<Election> elections_;
   std::map<uint64_t, std::vector<UsageSample>> usage_;  // by node
+  std::map<uint64_t, std::vector<TimeSpan>> outages_;   // by node
   std::vector<std::jthread> threads_;
 };
 

@@ -30,6 +30,8 @@ using cli::ExitCode;
 // The exit code with which a shell reports Ctrl-C.
 constexpr auto kInterrupted = static_cast<ExitCode>(system::kExitBySignal + SIGINT);
 
+constexpr std::string_view kInterruptedReason = "the run was interrupted";
+
 // Benchmarks that compare runs need the same names each time. Users must not choose one, because
 // the run removes all objects with its name.
 constexpr cli::FlagSpec kFixedNameFlag = {"--developer-name", "NAME",
@@ -77,8 +79,13 @@ class ProgressPrinter {
 };
 
 Status remove_abandoned(OwnedObjects& objects, cli::ConsoleIo& io) {
-  RETURN_IF_ERROR(objects.remove_all());
-  io.error(str_format("removed the objects of the run {}\n", objects.name()));
+  const char* const what = objects.directory().empty() ? "objects" : "files";
+  if (const Status status = objects.remove_all(); !status.ok()) {
+    io.error(str_format("quorate: cannot remove the {} of the run {}: {}\n", what, objects.name(),
+                        status.to_string()));
+    return status;
+  }
+  io.error(str_format("removed the {} of the run {}\n", what, objects.name()));
   return Status::success();
 }
 
@@ -99,12 +106,17 @@ class MeasureCommand {
       return command_.fail_input(report.status());
     }
     raise_open_file_limit();
+    offer_removal(OwnedObjects::find_abandoned(http_, kThisHost));
     Status status = settings_.cluster_sizes.empty() ? measure_given() : measure_local_clusters();
     if (has_measured_) {
       const Status written = publish(*report);
       if (status.ok()) {
         status = written;
       }
+    } else if (is_interrupted()) {
+      say(describe_interruption(runs_, settings_.seconds));
+    } else {
+      command_.io().error(left_out_text(runs_));
     }
     if (!status.ok() && has_measured_) {
       command_.io().error(str_format("quorate: {}\n", status.to_string()));
@@ -122,11 +134,10 @@ class MeasureCommand {
   void say(const std::string& text) { command_.io().error(cli::wrapped(text)); }
 
   Status measure_given() {
-    client::HttpClient http(command_.client_options());
-    const Result<boost::json::object> status = call_json(http, "GET /cluster/status");
+    const Result<boost::json::object> status = call_json(http_, "GET /cluster/status");
     RETURN_IF_ERROR(status);
     const std::string identity = cli::get_bytes(*status, "cluster");
-    offer_removal(OwnedObjects::find_abandoned(http, identity));
+    offer_removal(OwnedObjects::find_abandoned(http_, identity));
     stop_.emplace();
     say(
         str_format("This load will slow the cluster's other clients. It uses only objects whose "
@@ -137,8 +148,10 @@ class MeasureCommand {
 
   void offer_removal(std::vector<OwnedObjects> abandoned) {
     for (OwnedObjects& objects : abandoned) {
+      const std::string directory = objects.directory();
       const std::string finding =
-          str_format("The run {} was killed, and has left its objects.", objects.name());
+          str_format("The run {} was killed or could not clean up, and has left its {}.",
+                     objects.name(), directory.empty() ? "objects" : "files in " + directory);
       if (isatty(STDIN_FILENO) != 1 || tcgetpgrp(STDIN_FILENO) != getpgrp()) {
         say(finding + " To remove them, run: quorate bench clean");
         continue;
@@ -146,9 +159,7 @@ class MeasureCommand {
       command_.io().error(finding + " Remove them? [y/N] ");
       std::string reply;
       if (std::getline(std::cin, reply) && (reply.starts_with('y') || reply.starts_with('Y'))) {
-        if (const Status status = remove_abandoned(objects, command_.io()); !status.ok()) {
-          say("They cannot be removed: " + status.to_string());
-        }
+        std::ignore = remove_abandoned(objects, command_.io());
       }
     }
   }
@@ -160,9 +171,14 @@ class MeasureCommand {
                              "QUORATE_USER", "QUORATE_PASSWORD"}) {
       unsetenv(name);
     }
-    const std::string directory = str_format("{}/quorate-bench-{}", settings_.directory, getpid());
     std::error_code error;
+    const std::string directory = (std::filesystem::absolute(settings_.directory, error) /
+                                   ("quorate-bench-" + client::new_idempotency_key().substr(0, 8)))
+                                      .lexically_normal();
+    OwnedObjects files(http_, kThisHost, settings_.name, settings_.stream_pool);
+    RETURN_IF_ERROR(files.claim(ObjectKind::kDirectory, directory));
     if (!std::filesystem::create_directories(directory, error)) {
+      std::ignore = files.remove_all();
       return {Code::kInvalidArgument,
               str_format("cannot create {}: {}", directory, error.message())};
     }
@@ -174,8 +190,8 @@ class MeasureCommand {
         std::filesystem::remove_all(directory + "/cluster", error);
       }
     }
-    std::filesystem::remove_all(directory, error);
-    return status;
+    const Status removed = files.remove_all();
+    return status.ok() ? removed : status;
   }
 
   Status measure_local_cluster(uint32_t nodes, const std::string& directory) {
@@ -209,23 +225,26 @@ class MeasureCommand {
                  const std::string& identity) {
     ClusterMonitor cluster(options);
     RETURN_IF_ERROR(cluster.start(cluster_status));
-    report_unreachable(cli::get_list(cluster.description(), "nodes"));
-    client::Options quiet_options = options;
-    quiet_options.on_retry = nullptr;
-    client::HttpClient http(quiet_options);
+    report_unreachable(cli::get_list(cluster.description(), "nodes"), options.nodes);
+    client::HttpClient http(cluster.client_options());
     OwnedObjects objects(http, identity, settings_.name, settings_.stream_pool);
     runs_.push_back({{"cluster", cluster.description()},
                      {"loads", boost::json::array()},
                      {"left_out", boost::json::array()}});
     for (const Workload& workload : workloads()) {
-      if ((load_ != "all" && load_ != workload.name) || is_interrupted()) {
+      if (load_ != "all" && load_ != workload.name) {
+        continue;
+      }
+      if (is_interrupted()) {
+        leave_out(workload, kInterruptedReason);
         continue;
       }
       const Status measured = measure_load(
           workload, {settings_, http, cluster, objects, [this] { return is_interrupted(); },
                      [&](std::string_view step, const LoadProgress& progress) {
                        progress_.show(workload.name, step, progress);
-                     }});
+                     },
+                     [this](const std::string& sentence) { say(sentence); }});
       if (const Status removed = objects.remove_all(); !removed.ok()) {
         return removed.with_message(
             str_format("{}\nThe objects of {} are left. To remove them, run: quorate bench clean",
@@ -233,16 +252,25 @@ class MeasureCommand {
       }
       RETURN_IF_ERROR(measured);
     }
-    return has_measured_ ? Status::success() : last_reason_to_leave_out_;
+    return has_measured_ ? Status::success()
+                         : Status(Code::kPreconditionFailed, "no load could run");
   }
 
-  void report_unreachable(const boost::json::array& nodes) {
+  void report_unreachable(const boost::json::array& nodes, const std::vector<std::string>& given) {
     for (const boost::json::value& value : nodes) {
       const boost::json::object& node = value.as_object();
-      if (!cli::get_flag(node, "reachable") && settings_.route != Route::kGiven) {
-        say(str_format("Node {} ({}) is not reached directly. If it is running, list it in --node.",
-                       cli::get_number(node, "id"),
-                       cli::escape_for_terminal(cli::get_bytes(node, "http"))));
+      if (cli::get_flag(node, "reachable")) {
+        continue;
+      }
+      const std::string address = cli::get_bytes(node, "address");
+      std::string name = str_format("Node {}", cli::get_number(node, "id"));
+      if (!address.empty()) {
+        name += str_format(" ({})", cli::escape_for_terminal(address));
+      }
+      if (!cli::get_flag(node, "alive") || std::ranges::contains(given, address)) {
+        say(name + " does not respond.");
+      } else if (settings_.route != Route::kGiven) {
+        say(name + " is not reached directly. If it is running, list it in --node.");
       }
     }
   }
@@ -250,31 +278,39 @@ class MeasureCommand {
   Status measure_load(const Workload& workload, const WorkloadContext& context) {
     const Result<WorkloadResult> result = workload.run(context);
     progress_.clear();
-    boost::json::object& run = runs_.back().as_object();
-    if (!result.ok()) {
-      Status error = result.status();
-      if (error.code() == Code::kPermissionDenied) {
-        error = error.with_message(error.message() + "; 'quorate help bench' lists the grants");
-      }
-      const bool can_be_left_out = load_ == "all" && (error.code() == Code::kPermissionDenied ||
-                                                      error.code() == Code::kPreconditionFailed);
-      if (!can_be_left_out) {
-        return error;
-      }
-      run["left_out"].as_array().push_back({{"name", workload.name}, {"reason", error.message()}});
-      last_reason_to_leave_out_ = error;
-    } else if (!result->steps.empty()) {
+    if (result.ok() && !result->steps.empty()) {
       has_measured_ = true;
       has_passed_ = has_passed_ && std::ranges::all_of(result->steps, &LoadStats::has_passed);
-      run["loads"].as_array().push_back(load_to_json(workload.name, *result, context));
+      runs_.back().at("loads").as_array().push_back(load_to_json(workload.name, *result, context));
+      return Status::success();
     }
-    return Status::success();
+    if (result.ok() || is_interrupted()) {
+      leave_out(workload, kInterruptedReason);
+      return Status::success();
+    }
+    const Status& error = result.status();
+    const bool is_denied = error.code() == Code::kPermissionDenied;
+    const std::string needs = "needs " + required_grants(workload.name, settings_);
+    if (load_ == "all" && (is_denied || error.code() == Code::kPreconditionFailed)) {
+      leave_out(workload, is_denied ? "it " + needs : std::string(error.message()));
+      return Status::success();
+    }
+    if (is_denied) {
+      return error.with_message(str_format("the load {} {}; 'quorate help bench' lists the grants",
+                                           workload.name, needs));
+    }
+    return error;
+  }
+
+  void leave_out(const Workload& workload, std::string_view reason) {
+    runs_.back().at("left_out").as_array().push_back({{"name", workload.name}, {"reason", reason}});
   }
 
   Status publish(system::AtomicFileWriter& report) {
     const boost::json::object results = {
         {"passed", has_passed_},
         {"interrupted", is_interrupted()},
+        {"interruption", is_interrupted() ? describe_interruption(runs_, settings_.seconds) : ""},
         {"version", QUORATE_VERSION},
         {"name", settings_.name},
         {"load", load_},
@@ -313,40 +349,76 @@ class MeasureCommand {
   const std::string_view load_;
   const MeasureSettings settings_;
   const std::chrono::system_clock::time_point started_at_ = std::chrono::system_clock::now();
+  client::HttpClient http_ =
+      client::HttpClient(command_.client_options());  // for the given cluster
   ProgressPrinter progress_;
   std::optional<system::GracefulStop> stop_;  // until it exists, Ctrl-C ends the process
   boost::json::array runs_;
-  Status last_reason_to_leave_out_;
   bool has_measured_ = false;
   bool has_passed_ = true;
 };
 
+// A run whose objects cannot be removed does not keep those of the others.
 ExitCode run_clean(cli::CommandContext& command) {
   client::HttpClient http(command.client_options());
+  boost::json::array names;
+  Status last_error;
+  const auto clean = [&](const std::string& cluster) {
+    for (OwnedObjects& objects : OwnedObjects::find_abandoned(http, cluster)) {
+      if (const Status removed = remove_abandoned(objects, command.io()); removed.ok()) {
+        names.emplace_back(objects.name());
+      } else {
+        last_error = removed;
+      }
+    }
+  };
+  clean(kThisHost);
   const Result<boost::json::object> status = call_json(http, "GET /cluster/status");
   if (!status.ok()) {
     return command.fail(status.status());
   }
-  boost::json::array names;
-  for (OwnedObjects& objects :
-       OwnedObjects::find_abandoned(http, cli::get_bytes(*status, "cluster"))) {
-    if (const Status removed = remove_abandoned(objects, command.io()); !removed.ok()) {
-      return command.fail(removed);
-    }
-    names.emplace_back(objects.name());
-  }
+  clean(cli::get_bytes(*status, "cluster"));
   if (command.json()) {
     command.print(json_text({{"removed", names}}) + "\n");
-  } else if (names.empty()) {
+  } else if (names.empty() && last_error.ok()) {
     command.print("no run has left any objects\n");
   }
-  return ExitCode::kDone;
+  return cli::exit_code_of(last_error.code());
+}
+
+bool has_flag(std::span<const cli::FlagSpec> flags, std::string_view name) {
+  return std::ranges::contains(flags, name, &cli::FlagSpec::name);
+}
+
+// Adds the flags among `words` that the help of a command does not list. Those of other loads are
+// parsed only to be refused by name, because the parser would take them for typing errors.
+std::vector<cli::FlagSpec> parsed_flags(const cli::Command& command,
+                                        const std::vector<std::string>& words) {
+  std::vector<cli::FlagSpec> flags(std::from_range, command.flags);
+  std::vector<cli::FlagSpec> others = {kFixedNameFlag};
+  for (const cli::Command& other : cli::kBenchCommands) {
+    others.append_range(other.flags);
+  }
+  for (const cli::FlagSpec& flag : others) {
+    if (std::ranges::contains(words, flag.name) && !has_flag(flags, flag.name)) {
+      flags.push_back(flag);
+    }
+  }
+  return flags;
 }
 
 // Runs the command with this index in kBenchCommands.
 template <size_t kIndex>
 ExitCode run_bench_command(cli::CommandContext& command) {
   constexpr std::string_view kName = cli::kBenchCommands[kIndex].name;
+  for (const cli::Command& other : cli::kBenchCommands) {
+    for (const cli::FlagSpec& flag : other.flags) {
+      if (command.arguments().has(flag.name) &&
+          !has_flag(cli::kBenchCommands[kIndex].flags, flag.name)) {
+        return command.usage_error(str_format("{} does not apply to {}", flag.name, kName));
+      }
+    }
+  }
   if (kName == "clean") {
     return run_clean(command);
   }
@@ -366,9 +438,8 @@ int measure_main(const std::vector<std::string>& words) {
     ((commands[kIndex].run = run_bench_command<kIndex>), ...);
   }(std::make_index_sequence<kCount>());
   std::array<std::vector<cli::FlagSpec>, kCount> flags;
-  for (size_t at = 0; at < kCount && std::ranges::contains(words, kFixedNameFlag.name); ++at) {
-    flags[at].assign_range(commands[at].flags);
-    flags[at].push_back(kFixedNameFlag);
+  for (size_t at = 0; at < kCount; ++at) {
+    flags[at] = parsed_flags(commands[at], words);
     commands[at].flags = flags[at];
   }
   cli::ConsoleIo io = cli::standard_io();

@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 #include <filesystem>
+#include <span>
 
 #include "base/format.h"
 #include "base/text.h"
@@ -18,8 +19,8 @@
 namespace quorate::bench {
 namespace {
 
-constexpr std::string_view kObjectKindNames[] = {"keys",   "keyspace", "region",
-                                                 "queues", "tasks",    "stream-job"};
+constexpr std::string_view kObjectKindNames[] = {"keys",   "keyspace", "region",     "locks",
+                                                 "queues", "tasks",    "stream-job", "directory"};
 
 std::string records_folder(const std::string& cluster) {
   return system::state_folder() + "/bench/" + percent_encode(cluster);
@@ -34,6 +35,15 @@ system::Descriptor open_locked(const std::string& path, int flags) {
   return file;
 }
 
+Status remove_directory(const std::string& path) {
+  std::error_code error;
+  std::filesystem::remove_all(path, error);
+  if (error) {
+    return {Code::kPreconditionFailed, str_format("cannot remove {}: {}", path, error.message())};
+  }
+  return Status::success();
+}
+
 }  // namespace
 
 Result<boost::json::object> call_json(client::HttpClient& http, std::string_view route,
@@ -41,11 +51,12 @@ Result<boost::json::object> call_json(client::HttpClient& http, std::string_view
   const size_t space = route.find(' ');
   client::HttpRequest request = {.method = std::string(route.substr(0, space)),
                                  .target = std::string(route.substr(space + 1)),
-                                 .idempotent = true};
+                                 .idempotent = true,
+                                 .is_read_only = route.ends_with(":scan")};
   if (request.method == "POST" || request.method == "PUT") {
     request.body = boost::json::serialize(body);
   }
-  if (request.method != "GET" && !route.ends_with(":scan")) {
+  if (request.method != "GET" && !request.is_read_only) {
     request.headers.emplace_back("Idempotency-Key", client::new_idempotency_key());
   }
   const Result<client::HttpResponse> response = http.call(request);
@@ -61,7 +72,8 @@ OwnedObjects::OwnedObjects(client::HttpClient& http, const std::string& cluster,
   }
 }
 
-// A file has the name of the run, the pool of its stream job, and then one kind on each line.
+// A file has the name of the run, the pool of its stream job, and then one claim on each line:
+// its kind, a space, and its percent-encoded place.
 std::vector<OwnedObjects> OwnedObjects::find_abandoned(client::HttpClient& http,
                                                        const std::string& cluster) {
   std::vector<OwnedObjects> found;
@@ -78,25 +90,34 @@ std::vector<OwnedObjects> OwnedObjects::find_abandoned(client::HttpClient& http,
     }
     OwnedObjects& objects = found.emplace_back(http, cluster, lines[0], lines[1]);
     objects.file_ = std::move(file);
-    for (size_t kind = 0; kind < std::size(kObjectKindNames); ++kind) {
-      if (std::ranges::contains(lines.begin() + 2, lines.end(), kObjectKindNames[kind])) {
-        objects.kinds_.push_back(static_cast<ObjectKind>(kind));
+    for (const std::string_view line : std::span(lines).subspan(2)) {
+      const size_t space = std::min(line.find(' '), line.size());
+      const auto* const kind = std::ranges::find(kObjectKindNames, line.substr(0, space));
+      const std::optional<std::string> place = percent_decode(trim(line.substr(space)));
+      if (kind != std::end(kObjectKindNames) && place) {
+        objects.claims_.push_back({static_cast<ObjectKind>(kind - kObjectKindNames), *place});
       }
     }
   }
   return found;
 }
 
-Status OwnedObjects::claim(ObjectKind kind) {
-  RETURN_IF_ERROR(remove(kind));
-  kinds_.push_back(kind);
+std::string OwnedObjects::directory() const {
+  const auto found = std::ranges::find(claims_, ObjectKind::kDirectory, &Claim::kind);
+  return found == claims_.end() ? "" : found->place;
+}
+
+Status OwnedObjects::claim(ObjectKind kind, std::string place) {
+  Claim claim = {kind, std::move(place)};
+  RETURN_IF_ERROR(remove(claim));
+  claims_.push_back(std::move(claim));
   save();
   return Status::success();
 }
 
 Status OwnedObjects::remove_all() {
-  for (; !kinds_.empty(); kinds_.pop_back()) {
-    RETURN_IF_ERROR(remove(kinds_.back()));
+  for (; !claims_.empty(); claims_.pop_back()) {
+    RETURN_IF_ERROR(remove(claims_.back()));
   }
   if (file_.is_open()) {
     unlink(path_.c_str());
@@ -113,20 +134,23 @@ void OwnedObjects::save() {
     file_ = open_locked(path_, O_CREAT);
   }
   std::string text = name_ + "\n" + stream_pool_ + "\n";
-  for (const ObjectKind kind : kinds_) {
-    text.append(kObjectKindNames[static_cast<size_t>(kind)]) += '\n';
+  for (const auto& [kind, place] : claims_) {
+    text +=
+        str_format("{} {}\n", kObjectKindNames[static_cast<size_t>(kind)], percent_encode(place));
   }
   std::ignore = pwrite(file_.get(), text.data(), text.size(), 0);
 }
 
 // Each kind sends a request that needs the permission to remove, even if there are no objects.
-Status OwnedObjects::remove(ObjectKind kind) {
-  switch (kind) {
+Status OwnedObjects::remove(const Claim& claim) {
+  switch (claim.kind) {
     case ObjectKind::kKeys: return remove_keys();
     case ObjectKind::kKeyspace: return remove_one("DELETE /v1/keyspaces/" + keyspace());
+    case ObjectKind::kLocks: return remove_locks(claim.place);
     case ObjectKind::kQueues: return remove_queues();
     case ObjectKind::kTasks: return remove_tasks();
     case ObjectKind::kStreamJob: return remove_stream_job();
+    case ObjectKind::kDirectory: return remove_directory(claim.place);
     case ObjectKind::kRegion: break;
   }
   RETURN_IF_ERROR(remove_one("DELETE /v1/caches/" + region()));
@@ -149,6 +173,45 @@ Status OwnedObjects::remove_keys() {
     }
     scan["resume"] = page->at("resume");
   }
+}
+
+// Breaking a lock would need the role admin, so its owners are closed instead.
+Status OwnedObjects::remove_locks(const std::string& domain) {
+  const auto close_owner = [&](const std::string& owner) {
+    return remove_one("DELETE /v1/lock-owners/" + owner + "?domain=" + domain);
+  };
+  while (true) {
+    const Result<std::set<std::string>> owners = find_lock_owners(domain);
+    RETURN_IF_ERROR(owners);
+    if (owners->empty()) {
+      return close_owner(lock_prefix());
+    }
+    for (const std::string& owner : *owners) {
+      RETURN_IF_ERROR(close_owner(owner));
+    }
+  }
+}
+
+Result<std::set<std::string>> OwnedObjects::find_lock_owners(const std::string& domain) {
+  const Result<std::vector<std::string>> locks =
+      list_names("GET /v1/locks?domain=" + domain + "&prefix=" + lock_prefix(), "locks");
+  RETURN_IF_ERROR(locks);
+  std::set<std::string> owners;
+  for (const std::string& name : *locks) {
+    const Result<boost::json::object> lock =
+        call_json(*http_, "GET /v1/locks/" + name + "?domain=" + domain);
+    if (!lock.ok() && lock.status().code() == Code::kNotFound) {
+      continue;
+    }
+    RETURN_IF_ERROR(lock);
+    for (const char* list : {"holders", "waiters"}) {
+      for (const boost::json::value& entry : cli::get_list(*lock, list)) {
+        owners.insert(cli::get_bytes(entry.as_object(), "owner"));
+      }
+    }
+  }
+  std::erase_if(owners, [this](const std::string& owner) { return !owner.starts_with(name_); });
+  return owners;
 }
 
 Status OwnedObjects::remove_queues() {

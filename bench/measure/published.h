@@ -9,8 +9,9 @@
 namespace quorate::bench {
 
 // Compares the results of a load on a cluster of `nodes` with those of its original. There are no
-// rows if the settings differ from the original's, or if it has published nothing for this size.
+// rows if the settings differ from the original's, or if it has published nothing for this size. A
+// `fixed_rate` other than 0 must be the published rate.
 [[nodiscard]] boost::json::object compare_with_published(const boost::json::object& load,
-                                                         size_t nodes);
+                                                         size_t nodes, double fixed_rate);
 
 }  // namespace quorate::bench

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <boost/json/serialize.hpp>
 #include <cmath>
+#include <set>
 
 #include "base/format.h"
 #include "base/text.h"
@@ -177,9 +178,6 @@ class SummaryNotes {
     for (const boost::json::value& load : run.at("loads").as_array()) {
       add_load(load);
     }
-    for (const boost::json::value& load : run.at("left_out").as_array()) {
-      add_note(str_format("Left out {}: {}", text_at(load, "name"), text_at(load, "reason")));
-    }
   }
 
   [[nodiscard]] std::string text() const {
@@ -193,6 +191,9 @@ class SummaryNotes {
     } else {
       text += str_format("Failed requests: {} without an effect, {} with an unknown outcome.\n",
                          grouped_digits(errors_), grouped_digits(unknown_outcomes_));
+    }
+    for (const uint64_t node : down_nodes_) {
+      text += str_format("Node {} was down for all or part of the run.\n", node);
     }
     if (duplicates_ > 0) {
       text += str_format("Messages that were delivered again: {}.\n", grouped_digits(duplicates_));
@@ -223,6 +224,9 @@ class SummaryNotes {
     unknown_outcomes_ += number_at(load, "unknown_outcomes");
     longest_pause_ms_ = std::max(longest_pause_ms_, number_at(load, "longest_pause_ms"));
     elections_ += load.at("elections").as_array().size();
+    for (const boost::json::value& node : load.at("down_nodes").as_array()) {
+      down_nodes_.insert(node.to_number<uint64_t>());
+    }
     if (load.at("counters").as_object().contains("duplicates")) {
       duplicates_ += number_at(load.at("counters"), "duplicates");
     }
@@ -241,6 +245,7 @@ class SummaryNotes {
 
   std::vector<std::string> passed_;
   std::vector<std::string> notes_;
+  std::set<uint64_t> down_nodes_;
   bool has_failed_ = false;
   double errors_ = 0;
   double unknown_outcomes_ = 0;
@@ -259,7 +264,8 @@ JsonObject load_to_json(std::string_view name, const WorkloadResult& result,
     span.end = std::max(span.end, step.begin + std::chrono::duration_cast<Time::duration>(
                                                    std::chrono::duration<double>(step.seconds)));
     for (const OperationStats& operation : step.operations) {
-      if (operation.latency.count() > 0) {
+      // After Ctrl-C in the warm-up, the only latencies are those of the last requests.
+      if (context.is_interrupted() ? operation.count > 0 : operation.latency.count() > 0) {
         operations.push_back(
             operation_to_json(operation, step, seconds_between(span.begin, step.begin)));
       }
@@ -291,11 +297,47 @@ JsonObject load_to_json(std::string_view name, const WorkloadResult& result,
        {{"cpu_seconds", rounded_for_json(total.cpu_seconds)},
         {"busy_percent", std::lround(100 * total.busy_share)}}},
       {"elections", context.cluster.elections(span)},
+      {"down_nodes", context.cluster.down_nodes(span)},
       {"operations", std::move(operations)},
       {"nodes", context.cluster.resource_usage(span)}};
   load["published"] =
-      compare_with_published(load, cli::get_list(context.cluster.description(), "nodes").size());
+      compare_with_published(load, cli::get_list(context.cluster.description(), "nodes").size(),
+                             context.settings.per_second);
   return load;
+}
+
+std::string describe_interruption(const JsonArray& runs, double seconds) {
+  std::optional<double> last_step_seconds;
+  for (const boost::json::value& run : runs) {
+    for (const boost::json::value& load : run.at("loads").as_array()) {
+      for (const boost::json::value& operation : load.at("operations").as_array()) {
+        last_step_seconds = number_at(operation, "seconds");
+      }
+    }
+  }
+  if (!last_step_seconds) {
+    return "The run was interrupted before anything was measured.";
+  }
+  if (*last_step_seconds < seconds) {
+    return str_format(
+        "The run was interrupted, so its last step was measured for only {:.1f} of {} s.",
+        *last_step_seconds, seconds);
+  }
+  return "The run was interrupted, so any later steps were not measured.";
+}
+
+std::string left_out_text(const JsonArray& runs) {
+  std::vector<std::string> lines;
+  for (const boost::json::value& run : runs) {
+    for (const boost::json::value& load : run.at("left_out").as_array()) {
+      const std::string line = cli::wrapped(cli::escape_for_terminal(
+          str_format("Left out {}: {}.", text_at(load, "name"), text_at(load, "reason"))));
+      if (!std::ranges::contains(lines, line)) {
+        lines.push_back(line);
+      }
+    }
+  }
+  return join(lines, "");
 }
 
 std::string json_text(const boost::json::value& value) {
@@ -321,7 +363,11 @@ std::string summary_text(const JsonObject& results) {
     notes.add_run(run);
   }
   const TableRows rows = runs.size() == 1 ? operation_rows(runs.front()) : comparison_rows(runs);
-  return str_format("\n{}\n{}", cli::table(rows, 2), notes.text());
+  std::string text = rows.size() > 1 ? "\n" + cli::table(rows, 2) + "\n" : "\n";
+  if (cli::get_flag(results, "interrupted")) {
+    text += cli::wrapped(cli::get_bytes(results, "interruption"));
+  }
+  return text + notes.text() + left_out_text(runs);
 }
 
 // The data is inside a script element, which a '<' in an error message could end.

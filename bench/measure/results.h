@@ -3,6 +3,7 @@
 // terminal and the HTML report are both made from it, so they cannot disagree.
 #pragma once
 
+#include <boost/json/array.hpp>
 #include <boost/json/object.hpp>
 #include <string>
 #include <string_view>
@@ -14,6 +15,10 @@ namespace quorate::bench {
 // REQUIRES: the result has a step.
 [[nodiscard]] boost::json::object load_to_json(std::string_view name, const WorkloadResult& result,
                                                const WorkloadContext& context);
+// Returns a sentence on what Ctrl-C has cut short. Each step was to be measured for `seconds`.
+[[nodiscard]] std::string describe_interruption(const boost::json::array& runs, double seconds);
+// Returns a line for each load that these runs have left out.
+[[nodiscard]] std::string left_out_text(const boost::json::array& runs);
 // Like boost::json::serialize(), which would write 1.5 as 1.5E0.
 [[nodiscard]] std::string json_text(const boost::json::value& value);
 [[nodiscard]] std::string summary_text(const boost::json::object& results);

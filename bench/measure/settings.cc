@@ -53,8 +53,11 @@ Status read_seconds(const cli::Arguments& arguments, std::string_view flag, Dura
                     double& seconds) {
   if (const std::optional<std::string> text = arguments.value(flag)) {
     const Result<Duration> duration =
-        cli::parse_duration_flag(*text, flag, {.min = min, .max = Duration::seconds(86'400)});
+        cli::parse_duration_flag(*text, flag, {.min = {}, .max = Duration::seconds(86'400)});
     RETURN_IF_ERROR(duration);
+    if (*duration < min) {
+      return invalid_flag(flag, str_format("at least {}ms", min.millis()));
+    }
     seconds = static_cast<double>(duration->millis()) / 1e3;
   }
   return Status::success();
@@ -109,6 +112,25 @@ Status read_choices(std::string_view load, const cli::Arguments& arguments,
   return Status::success();
 }
 
+Status check_combinations(std::string_view load, const cli::Arguments& arguments,
+                          const MeasureSettings& settings) {
+  const uint64_t objects = settings.objects.value_or(0);
+  if (load == "queues" && objects > settings.queue_producers()) {
+    return invalid_flag("--clients", "at least three times --objects");
+  }
+  const uint32_t value_bytes = settings.value_bytes.value_or(KeyLoadOptions().value_bytes);
+  if ((load == "keys" || load == "cache") && objects * value_bytes > kStoredBytesMax) {
+    return invalid_flag("--objects times --size",
+                        str_format("at most {} MiB", kStoredBytesMax >> 20));
+  }
+  for (const char* flag : {"--consistency", "--objects"}) {
+    if (load == "tasks" && arguments.has(flag) && !settings.wants_step("query")) {
+      return {Code::kInvalidArgument, str_format("{} applies only to the step query", flag)};
+    }
+  }
+  return Status::success();
+}
+
 Status read_cluster_sizes(const cli::Arguments& arguments, MeasureSettings& settings) {
   const std::optional<std::string> sizes = arguments.value("--cluster-sizes");
   if (!sizes) {
@@ -140,6 +162,7 @@ Result<MeasureSettings> read_settings(std::string_view load, const cli::Argument
   MeasureSettings settings;
   RETURN_IF_ERROR(read_numbers(load, arguments, settings));
   RETURN_IF_ERROR(read_choices(load, arguments, settings));
+  RETURN_IF_ERROR(check_combinations(load, arguments, settings));
   RETURN_IF_ERROR(read_cluster_sizes(arguments, settings));
   const std::string prefix = arguments.value("--prefix").value_or("bench-");
   if (prefix.size() > kPrefixBytesMax ||
@@ -147,6 +170,7 @@ Result<MeasureSettings> read_settings(std::string_view load, const cli::Argument
     return invalid_flag("--prefix", str_format("at most {} letters, digits and characters of -_./",
                                                kPrefixBytesMax));
   }
+  settings.prefix = prefix;
   settings.name = arguments.value("--developer-name")
                       .value_or(prefix + client::new_idempotency_key().substr(0, 8));
   settings.stream_pool = arguments.value("--pool").value_or("default");

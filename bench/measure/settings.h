@@ -3,6 +3,7 @@
 // for each load.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -17,9 +18,12 @@ enum class Route : uint8_t { kLeader, kAny, kGiven };
 inline constexpr std::string_view kRouteNames[] = {"leader", "any", "given"};
 
 inline constexpr uint32_t kAllGroups = UINT32_MAX;
+// A load never keeps more than this in its keys or queues.
+inline constexpr uint64_t kStoredBytesMax = 256 << 20;
 
 struct MeasureSettings {
-  std::string name;  // the names of all objects begin with it
+  std::string prefix;
+  std::string name;  // the prefix and a random part; the names of all objects begin with it
   double seconds = 5;
   double warm_up_seconds = 1;
   double per_second = 0;
@@ -38,6 +42,8 @@ struct MeasureSettings {
   [[nodiscard]] bool wants_step(std::string_view step) const {
     return only_step.empty() || only_step == step;
   }
+  [[nodiscard]] uint32_t queue_clients() const { return clients.value_or(150); }
+  [[nodiscard]] uint32_t queue_producers() const { return std::max(queue_clients() / 3, 1U); }
 };
 
 // `load` is the name of the command. An error is a usage error.

@@ -21,8 +21,7 @@
 namespace quorate::bench {
 namespace {
 
-// A load never keeps more than this in its keys or queues.
-constexpr uint64_t kStoredBytesMax = 256 << 20;
+constexpr uint32_t kUsualQueues = 10;
 constexpr size_t kPreloadBytesMax = 256 << 10;  // of one request
 constexpr auto kSetUpPollInterval = std::chrono::milliseconds(50);
 
@@ -109,16 +108,12 @@ Result<std::vector<uint32_t>> keyspace_groups(const WorkloadContext& context,
   return groups;
 }
 
-Result<KeyLoadOptions> key_options(const WorkloadContext& context, KeyLoadOptions options) {
+KeyLoadOptions key_options(const WorkloadContext& context, KeyLoadOptions options) {
   options.key_prefix = context.objects.key_prefix();
   options.clients = context.settings.clients.value_or(options.clients);
   options.value_bytes = context.settings.value_bytes.value_or(options.value_bytes);
   const auto keys_max = static_cast<uint32_t>(kStoredBytesMax / options.value_bytes);
   options.keys = context.settings.objects.value_or(std::min(options.keys, keys_max));
-  if (options.keys > keys_max) {
-    return Status(Code::kInvalidArgument,
-                  "--objects times --size must be at most " + cli::format_size(kStoredBytesMax));
-  }
   return options;
 }
 
@@ -166,27 +161,29 @@ void check_written_keys(KeyLoad& load, const LoadTarget& target, WorkloadResult&
   const LoadStats read_back = load.read_back({target});
   last.checks.append_range(read_back.checks);
   last.errors += read_back.errors;
+  const bool has_reads = last.operations[KeyLoad::kRead].latency.count() > 0;
   if (last.has_passed()) {
-    last.checks.push_back({true, "no read was stale, and no write was lost"});
+    last.checks.push_back({true, has_reads
+                                     ? "no read was stale, and no write was lost"
+                                     : "the written keys were read back, and no write was lost"});
   }
 }
 
 Result<WorkloadResult> measure_keys(const WorkloadContext& context) {
-  Result<KeyLoadOptions> options =
+  KeyLoadOptions options =
       key_options(context, {.protocol = LoadProtocol::kResp, .clients = 50, .skew = 0});
-  RETURN_IF_ERROR(options);
   if (context.settings.partitions) {
-    options->keyspace = context.objects.keyspace();
+    options.keyspace = context.objects.keyspace();
     RETURN_IF_ERROR(context.objects.claim(ObjectKind::kKeyspace));
-    RETURN_IF_ERROR(create_keyspace(context, options->keyspace));
+    RETURN_IF_ERROR(create_keyspace(context, options.keyspace));
   } else {
     RETURN_IF_ERROR(context.objects.claim(ObjectKind::kKeys));
   }
-  const Result<LoadTarget> target = keyspace_target(context, *options, route_of(context));
+  const Result<LoadTarget> target = keyspace_target(context, options, route_of(context));
   RETURN_IF_ERROR(target);
-  KeyLoad load(*options);
-  RETURN_IF_ERROR(store_initial_values(context, *options, load));
-  WorkloadResult result = describe_keys(*options, route_of(context), "use SET and GET on");
+  KeyLoad load(options);
+  RETURN_IF_ERROR(store_initial_values(context, options, load));
+  WorkloadResult result = describe_keys(options, route_of(context), "used SET and GET on");
   for (const auto& [step, reads_percent] : {std::pair("put", 0U), std::pair("get", 100U)}) {
     if (context.settings.wants_step(step) && should_continue(context, result)) {
       result.steps.push_back(load.run(plan_of(context, *target, step), reads_percent));
@@ -216,19 +213,18 @@ std::optional<double> hit_percent(const WorkloadContext& context) {
 }
 
 Result<WorkloadResult> measure_cache(const WorkloadContext& context) {
-  Result<KeyLoadOptions> options = key_options(context, {.keyspace = context.objects.region()});
-  RETURN_IF_ERROR(options);
+  KeyLoadOptions options = key_options(context, {.keyspace = context.objects.region()});
   RETURN_IF_ERROR(context.objects.claim(ObjectKind::kRegion));
-  RETURN_IF_ERROR(create_keyspace(context, options->keyspace));
-  RETURN_IF_ERROR(call_json(context.http, "PUT /v1/caches/" + options->keyspace,
+  RETURN_IF_ERROR(create_keyspace(context, options.keyspace));
+  RETURN_IF_ERROR(call_json(context.http, "PUT /v1/caches/" + options.keyspace,
                             {{"entries_max", kCacheCapacity}, {"eviction", "lru"}}));
   const Route route = route_of(context, Route::kAny);
-  const Result<LoadTarget> target = keyspace_target(context, *options, route);
+  const Result<LoadTarget> target = keyspace_target(context, options, route);
   RETURN_IF_ERROR(target);
-  KeyLoad load(*options);
-  RETURN_IF_ERROR(store_initial_values(context, *options, load));
-  WorkloadResult result = describe_keys(*options, route, "read and write");
-  result.description += " 80 % of the requests are reads, and each node caches 1,000 keys.";
+  KeyLoad load(options);
+  RETURN_IF_ERROR(store_initial_values(context, options, load));
+  WorkloadResult result = describe_keys(options, route, "read and wrote");
+  result.description += " 80 % of the requests were reads, and each node cached 1,000 keys.";
   result.rate_operations = {"read", "write"};
   result.steps.push_back(load.run(plan_of(context, *target), kCacheReadsPercent));
   if (const std::optional<double> percent = hit_percent(context)) {
@@ -240,7 +236,6 @@ Result<WorkloadResult> measure_cache(const WorkloadContext& context) {
 
 // ---- locks and queues ---------------------------------------------------------------------------
 
-// Locks exist only while they are held, so there is nothing to claim.
 Result<WorkloadResult> measure_locks(const WorkloadContext& context) {
   const Result<std::vector<uint32_t>> groups = partition_groups(context);
   RETURN_IF_ERROR(groups);
@@ -249,18 +244,17 @@ Result<WorkloadResult> measure_locks(const WorkloadContext& context) {
   RETURN_IF_ERROR(target);
   LockLoadOptions options = {.plan = plan_of(context, *target),
                              .protocol = LoadProtocol::kHttp,
-                             .name = context.objects.name() + "-lock"};
-  const std::string lock = "POST /v1/locks/" + options.name;  // to check the permissions
-  RETURN_IF_ERROR(
-      call_json(context.http, lock + "/acquire", {{"owner", options.name}, {"lease", "5m"}}));
-  RETURN_IF_ERROR(call_json(context.http, lock + "/release", {{"owner", options.name}}));
+                             .name = context.objects.lock_prefix()};
   options.clients = context.settings.clients.value_or(options.clients);
   options.resources = context.settings.objects.value_or(options.resources);
   if (!groups->empty()) {
     options.domains = numbers_in_groups(context, "", *groups, groups->size());
   }
+  for (const uint32_t domain : options.domains) {
+    RETURN_IF_ERROR(context.objects.claim(ObjectKind::kLocks, std::to_string(domain)));
+  }
   WorkloadResult result = {
-      str_format("{} acquire and release {}. 60 % of the requests are for a shared lock.",
+      str_format("{} acquired and released {}. 60 % of the requests were for a shared lock.",
                  cli::pluralize(options.clients, "client"),
                  cli::pluralize(options.resources, "lock")),
       settings_of(options.clients, route_of(context)),
@@ -297,18 +291,19 @@ Result<std::vector<std::string>> create_queues(const WorkloadContext& context, u
 }
 
 Result<WorkloadResult> measure_queues(const WorkloadContext& context) {
-  const uint32_t clients = context.settings.clients.value_or(150);
-  const uint32_t producers = std::max(clients / 3, 1U);
-  const uint32_t count = context.settings.objects.value_or(std::min(producers, 10U));
+  const uint32_t clients = context.settings.queue_clients();
+  const uint32_t producers = context.settings.queue_producers();
+  const uint32_t count = context.settings.objects.value_or(std::min(producers, kUsualQueues));
   const uint32_t bytes = context.settings.value_bytes.value_or(1'024);
-  if (count > producers) {
-    return Status(Code::kInvalidArgument, "--clients must be at least three times --objects");
-  }
   const Result<LoadTarget> target =
       context.cluster.target(LoadProtocol::kHttp, route_of(context), context.cluster.data_groups());
   RETURN_IF_ERROR(target);
   const Result<std::vector<std::string>> queues = create_queues(context, count);
   RETURN_IF_ERROR(queues);
+  if (!context.settings.objects && count < kUsualQueues) {
+    context.say(str_format("Each queue needs a producer, so {} clients use {} instead of {}.",
+                           clients, cli::pluralize(count, "queue"), kUsualQueues));
+  }
   const QueueLoadOptions options = {
       .plan = plan_of(context, *target),
       .make_protocol = [bytes] { return make_combined_http_protocol(bytes); },
@@ -319,7 +314,7 @@ Result<WorkloadResult> measure_queues(const WorkloadContext& context) {
       .lease_seconds = static_cast<uint32_t>(std::ceil(target->timeout_seconds)),
       .backlog_max = kStoredBytesMax / std::max(bytes, 1'024U),
       .is_drained = [&] { return are_queues_empty(context.http, *queues); }};
-  WorkloadResult result = {str_format("{} and {} use {} with messages of {} bytes.",
+  WorkloadResult result = {str_format("{} and {} used {} with messages of {} bytes.",
                                       cli::pluralize(producers, "producer"),
                                       cli::pluralize(options.consumers, "consumer"),
                                       cli::pluralize(count, "queue"), bytes),
@@ -342,9 +337,10 @@ Result<WorkloadResult> measure_tasks(const WorkloadContext& context) {
   options.clients = context.settings.clients.value_or(options.clients);
   options.queried_tasks = context.settings.objects.value_or(options.queried_tasks);
   WorkloadResult result = {
-      str_format("{} register workers, submit tasks, update the status of workers, and query "
-                 "single tasks with the consistency '{}'.",
-                 cli::pluralize(options.clients, "client"), options.consistency),
+      str_format(
+          "{} registered workers, submitted tasks, updated the status of workers, and queried "
+          "single tasks with the consistency '{}'.",
+          cli::pluralize(options.clients, "client"), options.consistency),
       settings_of(options.clients, route_of(context))};
   result.settings.insert(
       {{"objects", options.queried_tasks}, {"consistency", options.consistency}});
@@ -429,9 +425,10 @@ Result<WorkloadResult> measure_streams(const WorkloadContext& context) {
   RETURN_IF_ERROR(context.objects.claim(ObjectKind::kStreamJob));
   RETURN_IF_ERROR(start_stream_job(context, options));
   WorkloadResult result = {
-      str_format("{} append records of {} bytes to a Redis stream. An SQL job filters and maps "
-                 "them, and writes each result exactly once to another stream.",
-                 cli::pluralize(options.producers, "client"), options.record_bytes),
+      str_format(
+          "{} appended records of {} bytes to a Redis stream. An SQL job filtered and mapped "
+          "them, and wrote each result exactly once to another stream.",
+          cli::pluralize(options.producers, "client"), options.record_bytes),
       settings_of(options.producers, route_of(context)),
       {run_stream_load(options)},
       {"process"}};
@@ -446,6 +443,23 @@ std::span<const Workload> workloads() {
       {"keys", measure_keys},   {"locks", measure_locks}, {"queues", measure_queues},
       {"cache", measure_cache}, {"tasks", measure_tasks}, {"streams", measure_streams}};
   return kWorkloads;
+}
+
+std::string required_grants(std::string_view load, const MeasureSettings& settings) {
+  if (load == "cache" || (load == "keys" && settings.partitions)) {
+    return "the grant admin";
+  }
+  if (load == "streams") {
+    return "the grants writer:stream: and writer:kv:";
+  }
+  if (load == "locks") {
+    return str_format("the grant writer:lock:{}{}", settings.prefix,
+                      settings.partitions ? " with --keyspace '*'" : "");
+  }
+  if (load == "keys") {
+    return "the grant writer:kv:" + settings.prefix;
+  }
+  return str_format("the grant admin:{}:{}", load == "queues" ? "queue" : "task", settings.prefix);
 }
 
 }  // namespace quorate::bench

@@ -24,6 +24,7 @@ struct WorkloadContext {
   std::function<bool()> is_interrupted;
   // `step` is empty for a load that has only one.
   std::function<void(std::string_view step, const LoadProgress&)> on_progress;
+  std::function<void(const std::string& sentence)> say;
 };
 
 struct WorkloadResult {
@@ -41,5 +42,7 @@ struct Workload {
 };
 
 [[nodiscard]] std::span<const Workload> workloads();
+// Returns what a load needs with access control, such as "the grant writer:kv:bench-".
+[[nodiscard]] std::string required_grants(std::string_view load, const MeasureSettings& settings);
 
 }  // namespace quorate::bench

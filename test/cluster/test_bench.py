@@ -165,6 +165,7 @@ def test_all_loads_run_with_tls_and_leave_only_the_other_data(root, tmp_path):
     [run] = results["runs"]
     assert [load["name"] for load in run["loads"]] == LOADS and run["cluster"]["tls"]
     assert all(load["checks"] and load["operations"] for load in run["loads"])
+    assert not any(load["published"]["rows"] for load in run["loads"])  # these loads are lighter
     assert root.objects() == [] and root.output("kv", "get", "bench").strip() == "mine"
     page = (tmp_path / "report.html").read_text()
     assert json.loads(re.search(r'id="results">(.*?)</script>', page)[1]) == results
@@ -182,7 +183,25 @@ def test_a_writer_on_the_prefix_can_measure_keys_and_locks(root):
     assert root.output("kv", "scan", "mine/") == ""
     refused = writer.run("bench", "queues", *SHORT, "--prefix", "mine/")
     assert refused.returncode == 1 and "'quorate help bench' lists the grants" in refused.stderr
+    assert "needs the grant admin:queue:mine/" in refused.stderr
     assert "measuring" not in refused.stderr
+
+
+def test_locks_in_several_domains_need_their_grant_in_all_domains(root):
+    words = ["bench", "locks", *SHORT, "--partitions", "all"]
+    refused = with_grants(root, "one-domain", "writer:lock:bench-").run(*words)
+    assert refused.returncode == 1 and "measuring" not in refused.stderr
+    grant = ["--grant", "writer:lock:bench-", "--keyspace", "*"]
+    assert "writer:lock:bench- with --keyspace '*'" in refused.stderr
+    root.changed(QUORATE_TOKEN=root.output("token", "create", "domains", *grant).strip()).output(
+        *words
+    )
+
+
+@pytest.mark.soak
+def test_a_reader_is_told_the_grant_of_each_load(root):
+    done = with_grants(root, "reader", "reader").run("bench", "all", *SHORT, "--timeout", "30s")
+    assert done.returncode == 1 and re.findall(r"^Left out (\w+):", done.stderr, re.M) == LOADS
 
 
 @pytest.mark.parametrize("load", ["queues", "tasks", pytest.param("streams", marks=needs_engine)])
@@ -202,16 +221,19 @@ def test_a_missing_stream_worker_is_reported_before_any_load(shell):
 @pytest.mark.parametrize(
     "words, complaint",
     [
-        ("locks --size 100", "--size"),
+        ("locks --size 100", "--size does not apply to locks"),
+        ("queues --clients 8 --objects 10", "at least three times --objects"),
+        ("tasks --only submit --consistency bounded", "applies only to the step query"),
+        ("keys --duration 0s", "--duration must be at least 1ms"),
         ("keys --only query", "--only must be one of: put, get"),
-        ("keys --size 64k --objects 100000", "--objects times --size"),
+        ("keys --size 64k --objects 100000", "--objects times --size must be at most 256 MiB"),
         ("keys --cluster-sizes 1 --node a:1", "cannot have --node"),
         ("lock", "did you mean locks?"),
     ],
 )
 def test_a_flag_that_cannot_be_obeyed_is_refused(shell, words, complaint):
     done = shell.run("bench", *words.split())
-    assert done.returncode != 0 and complaint in done.stderr and "measuring" not in done.stderr
+    assert done.returncode == 2 and complaint in done.stderr and "measuring" not in done.stderr
 
 
 # ---- the end of a run ----------------------------------------------------------------------------
@@ -223,6 +245,17 @@ def test_an_interrupted_run_reports_and_removes_its_objects(shell):
         process.send_signal(signal.SIGINT)
         assert only_load(process)["checks"][0]["passed"]
     assert process.returncode == -signal.SIGINT and shell.objects() == []
+
+
+def test_a_run_that_is_interrupted_in_the_warm_up_reports_no_rates(shell):
+    with shell.start("bench", "all", *ENDLESS, "--warm-up", "1h", "--json") as process:
+        assert any(line.startswith("warming up") for line in process.stderr)
+        process.send_signal(signal.SIGINT)
+        results = json.loads(process.communicate(timeout=600)[0])
+    [run] = results["runs"]
+    assert results["interruption"] == "The run was interrupted before anything was measured."
+    assert [load["operations"] for load in run["loads"]] == [[]]
+    assert [load["name"] for load in run["left_out"]] == LOADS[1:]
 
 
 def test_the_run_after_a_killed_one_offers_to_remove_its_objects(shell):
@@ -247,6 +280,38 @@ def test_clean_removes_the_objects_of_a_killed_run(shell):
         pass
     assert json.loads(shell.output("bench", "clean", "--json")) == {"removed": [name]}
     assert shell.objects() == []
+
+
+def test_clean_removes_the_locks_of_a_killed_run(shell, node):
+    with shell.measuring("locks", *ENDLESS) as (_, name):
+        # The clients may hold no lock when they are killed.
+        held = {"owner": f"{name}-lock-owner-100", "lease": "1h"}
+        assert node.client(120).post(f"/v1/locks/{name}-lock-100/acquire", held).ok
+    assert json.loads(shell.output("bench", "clean", "--json")) == {"removed": [name]}
+    assert f"{name}-lock-100" not in shell.output("lock", "list")
+
+
+@pytest.mark.soak
+def test_clean_continues_after_a_run_that_it_may_not_remove(root):
+    names = []
+    for load in ["queues", "keys", "queues"]:
+        with root.measuring(load, *ENDLESS, "--objects", "1") as (_, name):
+            names.append(name)
+    done = with_grants(root, "cleaner", "writer:kv:bench-").run("bench", "clean", "--json")
+    root.output("bench", "clean")
+    assert done.returncode == 1 and json.loads(done.stdout) == {"removed": [names[1]]}
+
+
+@pytest.mark.soak
+def test_the_files_of_a_killed_temporary_cluster_are_found_and_removed(shell, tmp_path):
+    disk = tmp_path / "a disk"
+    with shell.start("bench", "locks", *ENDLESS, "--cluster-sizes", "1", "--dir", disk) as process:
+        assert any(line.startswith("measuring") for line in process.stderr)
+        assert "no run has left" in shell.output("bench", "clean")
+    [left] = disk.iterdir()
+    assert left.name in shell.run("bench", "locks", *SHORT).stderr
+    shell.output("bench", "clean")
+    assert list(disk.iterdir()) == []
 
 
 # ---- the checks ----------------------------------------------------------------------------------
@@ -361,6 +426,24 @@ def test_a_run_continues_when_a_leader_fails(tmp_path, load, fault):
 
 
 @pytest.mark.soak
+@pytest.mark.parametrize(
+    "load, fault, listed",
+    [("queues", signal.SIGKILL, [1]), ("keys", signal.SIGSTOP, [1, 2, 3])],
+    ids=["the-only-one-is-killed", "the-first-one-is-paused"],
+)
+def test_the_checks_and_the_clean_up_outlive_a_listed_node(tmp_path, load, fault, listed):
+    with production_cluster(tmp_path, 3, 99) as (root, nodes):
+        address = root.variables["QUORATE_NODES"].replace(".3:", ".{}:")
+        user = root.changed(QUORATE_NODES=",".join(map(address.format, listed)))
+        flags = ["--rate", "200", "--clients", "8", "--duration", "4s", "--timeout", "3s"]
+        with user.measuring(load, *flags) as (process, _):
+            nodes[0].send_signal(fault)
+            result = only_load(process)
+        assert process.returncode == 0 and 1 in result["down_nodes"], result["checks"]
+        assert root.objects() == []
+
+
+@pytest.mark.soak
 def test_latency_at_a_fixed_rate_counts_from_when_a_request_was_due(shell, node):
     """Only one request is in flight during the pause, but 200 of 500 become due."""
     flags = ["--only", "put", "--clients", "1", "--rate", "100", "--warm-up", "0"]
@@ -392,7 +475,8 @@ def test_a_load_generator_without_cpu_time_is_reported(shell):
 @pytest.mark.soak
 def test_temporary_clusters_are_compared_and_removed(tmp_path):
     shell = Shell(tmp_path, QUORATE_NODES="127.0.0.1:1", QUORATE_TOKEN="of-another-cluster")
-    summary = shell.output("bench", "all", *SHORT, "--cluster-sizes", "1,3", "--dir", tmp_path)
+    disk = tmp_path / "disk"
+    summary = shell.output("bench", "all", *SHORT, "--cluster-sizes", "1,3", "--dir", disk)
     assert re.search(r"1 NODE +3 NODES", summary) and len(summary.splitlines()) <= 24
     assert "Left out" not in summary or not HAS_ENGINE
-    assert list(tmp_path.iterdir()) == []
+    assert list(disk.iterdir()) == [] and not any(path.is_file() for path in tmp_path.rglob("*"))

@@ -12,6 +12,11 @@ const { runs, settings, generator } = results
 const millis = (value: number) => text(latency(value * 1000))
 const capitalized = (words: string) => words.charAt(0).toUpperCase() + words.slice(1)
 const sizeOf = (run: Run) => run.cluster.nodes.length
+const listed = (words: string[]) => new Intl.ListFormat('en-GB').format(words)
+const allLoads = runs.flatMap((run) => run.loads)
+const downNodes = [...new Set(allLoads.flatMap((load) => load.down_nodes))].sort((a, b) => a - b)
+const downSentence = (ids: number[], period: string) =>
+  `${ids.length > 1 ? 'Nodes' : 'Node'} ${listed(ids.map(String))} ${ids.length > 1 ? 'were' : 'was'} down for all or part of ${period}.`
 const percentiles: Record<Percentile, string> = { mean: 'mean', p50: 'median', p90: 'p90', p95: 'p95', p99: 'p99', p999: 'p99.9', max: 'slowest' }
 const rateUnits: Record<string, string> = {
   locks: 'acquires and releases',
@@ -43,9 +48,8 @@ function Table({ head, rows, texts = 1 }: { head: string[]; rows: (string | numb
 }
 
 function Summary() {
-  const loads = runs.flatMap((run) => run.loads)
-  const failures = loads.reduce((sum, load) => sum + load.errors + load.unknown_outcomes, 0)
-  const pause = Math.max(...loads.map((load) => load.longest_pause_ms))
+  const failures = allLoads.reduce((sum, load) => sum + load.errors + load.unknown_outcomes, 0)
+  const pause = Math.max(...allLoads.map((load) => load.longest_pause_ms))
   const rows = runs.flatMap((run) =>
     run.loads.flatMap((load) =>
       load.operations.map(({ name, per_second, latency_ms }) => [load.name, name, sizeOf(run), count(per_second), millis(latency_ms.p50), millis(latency_ms.p99)]),
@@ -56,11 +60,12 @@ function Summary() {
   return (
     <>
       <p class="verdict">
+        {results.interrupted && <span class="warn">{results.interruption} </span>}
         {results.passed ? 'All checks passed. ' : <span class="bad">A check failed. </span>}
         {failures ? plural(failures, 'request') : 'No request'} failed, and the longest pause was {millis(pause)}.
-        {results.interrupted && ' The run was interrupted.'}
+        {!!downNodes.length && <span class="warn"> {downSentence(downNodes, 'the run')}</span>}
       </p>
-      <Table head={['load', 'operation', 'nodes', 'per second', 'median', 'p99']} rows={[...rows].sort((a, b) => position(a) - position(b))} texts={2} />
+      {!!rows.length && <Table head={['load', 'operation', 'nodes', 'per second', 'median', 'p99']} rows={[...rows].sort((a, b) => position(a) - position(b))} texts={2} />}
       {[...leftOut].map((sentence) => <p class="warn">{sentence}</p>)}
     </>
   )
@@ -68,9 +73,17 @@ function Summary() {
 
 function clusterSentence({ nodes, version, groups, replication, tls, authenticated }: Cluster): string {
   return (
-    `${plural(nodes.length, 'node')} of Quorate ${version}, with ${plural(groups, 'Raft group')} of ${plural(replication, 'replica')} each. ` +
+    `${plural(nodes.length, 'node')} of Quorate ${version}, with ${plural(groups, 'Raft group')} of ${plural(replication, 'replica')} each for the data, ` +
+    `and one more group for the cluster's own state. ` +
     `The clients connected ${tls ? 'with' : 'without'} TLS${authenticated ? ', and logged in' : ''}.`
   )
+}
+
+function spreadSentence(): string {
+  const objects: Record<string, string> = { keys: 'keys', cache: 'keys', locks: 'locks', queues: 'queues' }
+  const spread = [...new Set(allLoads.flatMap((load) => objects[load.name] ?? []))]
+  if (!settings.partitions || !spread.length) return ''
+  return ` The ${listed(spread)} were ${settings.partitions === '1' ? 'in one group' : `spread evenly over ${settings.partitions} groups`}.`
 }
 
 function Setup() {
@@ -82,8 +95,8 @@ function Setup() {
       {runs.map((run) => <p>{clusterSentence(run.cluster)}</p>)}
       {!settings.temporary_clusters && (
         <Table
-          head={['node', 'address', 'zone', 'version', 'replicas', 'leads', 'reached directly']}
-          rows={nodes.map((node) => [node.id, node.address, node.zone || '–', node.version || '–', node.replicas, node.leaders, node.reachable ? 'yes' : 'no'])}
+          head={['node', 'address', 'zone', 'version', 'replicas', 'leads', 'reached at the start', 'was down']}
+          rows={nodes.map((node) => [node.id, node.address, node.zone || '–', node.version || '–', node.replicas, node.leaders, node.reachable ? 'yes' : 'no', downNodes.includes(node.id) ? 'yes' : 'no'])}
           texts={4}
         />
       )}
@@ -93,18 +106,18 @@ function Setup() {
         {sharesHost ? 'All nodes ran on that host too, and shared its CPUs and its disk with the load.' : 'The nodes do not report their hardware.'}
       </p>
       <p>
-        Each step was measured for {settings.seconds} s, after a warm-up of {settings.warm_up_seconds} s.{' '}
+        Each step was {results.interrupted && 'to be '}measured for {settings.seconds} s, after a warm-up of {settings.warm_up_seconds} s.{' '}
         {settings.rate
           ? `The operations were due at a fixed rate of ${count(settings.rate)} a second, and their latency counts from when they were due.`
           : 'Each client began its next operation as soon as the last one was complete, so the latency includes waiting behind the other clients.'}
-        {settings.partitions && ` The keys, locks and queues were spread evenly over ${settings.partitions} groups.`}
+        {spreadSentence()}
       </p>
     </section>
   )
 }
 
 function scalingLines(name: string): Line[] {
-  const measured = runs.flatMap((run) => run.loads.filter((load) => load.name === name).map((load) => ({ nodes: sizeOf(run), load })))
+  const measured = runs.flatMap((run) => run.loads.filter((load) => load.name === name && load.operations.length).map((load) => ({ nodes: sizeOf(run), load })))
   const operations = rateUnits[name] ? [''] : measured[0]!.load.operations.map((operation) => operation.name)
   return operations.flatMap((operation, colour) => {
     const line = (label: string, dashed: boolean, valueOf: (load: Load) => number | undefined): Line => ({
@@ -121,13 +134,14 @@ function scalingLines(name: string): Line[] {
 }
 
 function Scaling() {
-  const names = new Set(runs.flatMap((run) => run.loads.map((load) => load.name)))
+  const names = new Set(allLoads.filter((load) => load.operations.length).map((load) => load.name))
+  const hasPublishedLine = [...names].flatMap(scalingLines).some((line) => line.dashed)
   return (
     <section>
       <h2>Throughput and the number of nodes</h2>
       <p>
         All nodes of these clusters shared the {plural(generator.cores, 'core')} and the disk of one host. The plots therefore show what replication costs, and not
-        what more hosts would gain. A published line comes from other hardware.
+        what more hosts would gain.{hasPublishedLine && ' A dashed line has the figures that another system has published, from other hardware.'}
       </p>
       <div class="columns two">
         {[...names].map((name) => (
@@ -148,6 +162,7 @@ function Findings({ load }: { load: Load }) {
       <li>
         The longest pause was {millis(load.longest_pause_ms)}. {load.elections.length ? `Groups elected a leader ${plural(load.elections.length, 'time')}.` : 'There was no election.'}
       </li>
+      {!!load.down_nodes.length && <li class="warn">{downSentence(load.down_nodes, 'this load')}</li>}
       {!!duplicates && <li>Messages that were delivered again: {count(duplicates)}.</li>}
       {hit_percent != null && <li>The nodes served {hit_percent.toFixed(0)} % of the reads from their own memory, counting the warm-up.</li>}
       {load.warnings.map((warning) => <li class="warn">{capitalized(warning)}.</li>)}
@@ -207,12 +222,13 @@ function Timelines({ load }: { load: Load }) {
 }
 
 function Comparison({ load }: { load: Load }) {
-  const { source, conditions, rows, is_same_load } = load.published
+  const { source, about, conditions, rows, is_same_load } = load.published
+  const introduction = `This load is modelled on that of ${source}, ${about}.`
   if (!is_same_load) {
     const flags = Object.entries(load.published.settings).map(([name, value]) => `--${name} ${value}`)
-    return <p class="faint">To compare this load with the figures that {source} has published, run it with {flags.join(' ')}.</p>
+    return <p class="faint">{introduction} To compare it with the published figures, run it with {flags.join(' ')}{!!settings.rate && ', and without --rate'}.</p>
   }
-  if (!rows.length) return <p class="faint">{capitalized(source)} has published no figures for this number of nodes.</p>
+  if (!rows.length) return <p class="faint">{introduction} It has published no comparable figures for these operations on this number of nodes.</p>
   const cells = rows.map(({ operation, field, published, measured }) => {
     const format = field === 'per_second' ? count : millis
     const name = field === 'per_second' ? `${operation || rateUnits[load.name]} per second` : `${operation}, ${percentiles[field]} latency`
@@ -223,8 +239,8 @@ function Comparison({ load }: { load: Load }) {
       <h3>Compared with {source}</h3>
       <Table head={['figure', 'measured here', 'published']} rows={cells} />
       <p class="faint">
-        The published figures come from different hardware, so they give only the order of magnitude. {conditions}{' '}
-        {settings.rate ? 'The rate here was fixed, and is not the highest possible.' : 'Latency grows with the rate, so compare it only at the published rate (--rate).'}
+        {introduction} The published figures come from different hardware, so they give only the order of magnitude. {conditions}{' '}
+        {settings.rate ? 'The rate here was fixed at the published one, and is not the highest possible.' : rows.some((row) => row.field === 'per_second') && 'Latency grows with the rate, so compare it only at the published rate (--rate).'}
       </p>
     </>
   )
@@ -234,15 +250,21 @@ function LoadSection({ run, load }: { run: Run; load: Load }) {
   const fields = Object.keys(percentiles) as Percentile[]
   return (
     <section class="load">
-      <h2>{capitalized(load.name)} on {plural(sizeOf(run), 'node')}</h2>
+      <h2>{capitalized(load.name)} on {plural(sizeOf(run), 'node')}{!!load.down_nodes.length && `, ${load.down_nodes.length} of them down for all or part of it`}</h2>
       <p>{load.description} {routes[load.settings.route]}</p>
       <Findings load={load} />
-      <Table
-        head={['operation', 'count', 'per second', ...Object.values(percentiles)]}
-        rows={load.operations.map((operation) => [operation.name, count(operation.count), count(operation.per_second), ...fields.map((field) => millis(operation.latency_ms[field]))])}
-      />
-      <Timelines load={load} />
-      <Comparison load={load} />
+      {load.operations.length ? (
+        <>
+          <Table
+            head={['operation', 'count', 'per second', ...Object.values(percentiles)]}
+            rows={load.operations.map((operation) => [operation.name, count(operation.count), count(operation.per_second), ...fields.map((field) => millis(operation.latency_ms[field]))])}
+          />
+          <Timelines load={load} />
+          <Comparison load={load} />
+        </>
+      ) : (
+        <p class="warn">No operation of this load was measured.</p>
+      )}
     </section>
   )
 }

@@ -20,6 +20,7 @@ export interface Usage {
 
 export interface Published {
   source: string
+  about: string
   conditions: string
   settings: Record<string, number>
   is_same_load: boolean
@@ -40,6 +41,7 @@ export interface Load {
   checks: { text: string; passed: boolean }[]
   warnings: string[]
   elections: { seconds: number }[]
+  down_nodes: number[]
   operations: Operation[]
   nodes: { id: number; timeline: Usage[] }[]
   published: Published
@@ -63,6 +65,7 @@ export interface Run {
 export interface Results {
   passed: boolean
   interrupted: boolean
+  interruption: string
   version: string
   load: string
   started_at_ms: number
