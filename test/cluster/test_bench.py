@@ -70,7 +70,7 @@ class Shell:
                 line = process.stderr.readline()
                 assert line, seen + process.stdout.read()
                 seen += line
-            yield process, re.search(r"bench-[0-9a-f]{8}", seen)[0]
+            yield process, re.findall(r"bench-[0-9a-f]{8}", seen)[-1]
 
     def stream_worker(self):
         return self.start("stream", "worker")
