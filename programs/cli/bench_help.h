@@ -71,7 +71,7 @@ inline constexpr std::string_view kBenchIntro =
     "\n"
     "With access control, the loads need these grants:\n"
     "  keys      writer:kv:bench-\n"
-    "  locks     writer:lock:bench-\n"
+    "  locks     writer:lock:bench-; with --partitions, for --keyspace '*'\n"
     "  queues    admin:queue:bench-\n"
     "  tasks     admin:task:bench-\n"
     "  streams   writer:stream: and writer:kv:\n"
