@@ -27,7 +27,10 @@ interface View {
 }
 
 const service = (name: string) => cluster.value?.services[name]
-const number = (value: number | null | undefined, suffix = '') => (value == null ? null : <span>{short(value || !cluster.value?.leaderless ? value : null)}{suffix}</span>)
+function number(value: number | null | undefined, suffix = '') {
+  if (value == null) return null
+  return <span>{value || !cluster.value?.leaderless ? short(value) + suffix : short(null)}</span>
+}
 const warning = (count: number, what: string, kind = 'warn') => (count ? <span class={kind}>{short(count)} {what}</span> : null)
 
 const hitRate = () => (service('cache')?.hits ? <span>{cacheHitRate.value}</span> : null)
