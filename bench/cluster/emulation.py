@@ -21,6 +21,8 @@ from waiting import wait_until
 SLOWDOWN = 16
 # While a cluster grows or balances its leaders, its clocks run fast, which saves waiting.
 FAST_FORWARD = 1 / 3
+# With this slowdown, the clocks stand practically still.
+FROZEN = 1e9
 SLOTS = 16384
 _PERIOD = struct.Struct("qqd")
 _SOURCE = pathlib.Path(__file__).resolve().with_name("emulated_core.c")
@@ -90,6 +92,18 @@ class EmulatedCluster(Cluster):
                 return placement is not None and unchanged_polls >= 10
 
             wait_until(is_settled, 180, 0.2)
+
+    def freeze(self):
+        """Stops the nodes and their clocks, so that they use no CPU and notice no pause."""
+        for node in self.nodes.values():
+            node.pause()
+        time.sleep(0.02)  # a node that still ran at this slowdown would sleep for hours
+        self.cores.set_slowdown(FROZEN)
+
+    def thaw(self):
+        self.cores.set_slowdown(1)
+        for node in self.nodes.values():
+            node.resume()
 
     def _placement(self):
         """Returns the leader and the voters of each group, or None while some are missing."""

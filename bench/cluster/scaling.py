@@ -183,75 +183,99 @@ def run_recipe(cluster, load, scale):
 # ---- the parts ----------------------------------------------------------------------------------
 
 
-class Benchmark:
+class Benchmark(contextlib.ExitStack):
+    """Prepares all clusters first, and then measures every row once in each round. The speed of a
+    shared host changes for many seconds at a time, which would otherwise shift a whole row."""
+
     def __init__(self, options, directory):
+        super().__init__()
         self.options, self.directory = options, pathlib.Path(directory)
         self.sizes = (3, 9) if options.quick else scaling_report.SIZES
-        self.rows = {}  # the runs, by the name of the row and the number of nodes
+        self.measurements = []
 
-    def measure(self, row, nodes, run, *arguments):
-        runs = [run(*arguments) for _ in range(self.options.runs)]
-        self.rows.setdefault(row, {})[str(nodes)] = runs
-        medians = {name: statistics.median(each[name] for each in runs) for name in runs[0]}
-        figures = ", ".join(f"{name} {value:g}" for name, value in medians.items())
-        print(f"{row}, {nodes} nodes: {figures}", file=sys.stderr)
+    def add(self, row, nodes, run, *arguments):
+        self.measurements.append((row, nodes, run, arguments))
 
-    def measure_control(self):
+    def run_rounds(self):
+        """Returns the runs, by the name of the row and the number of nodes."""
+        rows = {}
+        for number in range(1, self.options.runs + 1):
+            for row, nodes, run, arguments in self.measurements:
+                figures = run(*arguments)
+                rows.setdefault(row, {}).setdefault(str(nodes), []).append(figures)
+                text = ", ".join(f"{name} {value:g}" for name, value in figures.items())
+                print(f"round {number}: {row}, {nodes} nodes: {text}", file=sys.stderr)
+        return rows
+
+    @contextlib.contextmanager
+    def prepared_cluster(self, name, size, groups, partitions, founders=3):
+        """Yields a cluster that has grown to its size. It is then frozen between its runs."""
+        cluster = EmulatedCluster(self.directory / f"{name}{size}", founders, groups, partitions)
+        self.enter_context(cluster)
+        cluster.grow(founders)
+        if size > founders:
+            cluster.grow(size)
+        yield cluster
+        cluster.freeze()
+
+    def add_on(self, cluster, row, run, *arguments):
+        def run_thawed():
+            cluster.thaw()
+            figures = run(cluster, *arguments)
+            cluster.freeze()
+            return figures
+
+        self.add(row, len(cluster.nodes), run_thawed)
+
+    def prepare_control(self):
         for size in self.sizes:
-            with ValkeyCluster(self.directory / f"valkey{size}", size) as valkey:
-                valkey.start()
-                clients = round(CLIENTS["set"] * size / 3)
-                self.measure("control", size, run_control, valkey, clients)
+            valkey = self.enter_context(ValkeyCluster(self.directory / f"valkey{size}", size))
+            valkey.start()
+            self.add("control", size, run_control, valkey, round(CLIENTS["set"] * size / 3))
 
-    def measure_defaults(self):
-        with EmulatedCluster(self.directory / "defaults", 3, groups=12, partitions=1) as cluster:
-            for size in self.sizes:
-                cluster.grow(size)
+    def prepare_defaults(self):
+        for size in self.sizes:
+            with self.prepared_cluster("defaults", size, groups=12, partitions=1) as cluster:
                 seconds = BALANCING_SECONDS * FAST_FORWARD
                 with started_load(cluster, "queues", 0.1, seconds) as process:
                     with cluster.cores.slowed(FAST_FORWARD):
                         result_of(process)
-                self.measure("direct_queues", size, run_load, cluster, "queues --route leader")
-                if size in (3, 9):
-                    for load in ("queues", "locks", "cache"):
-                        flags = f"{load} --route any"
-                        self.measure(f"default_{load}", size, run_load, cluster, flags)
-                    self.measure("default_set", size, run_sets, cluster, CLIENTS["set"], False)
-                if size == 3:
-                    flags = "locks --route any --partitions all"
-                    self.measure("spread_locks", size, run_load, cluster, flags)
-                    flags = f"queues --route any --rate {LOW_RATE}"
-                    self.measure("low_rate", size, run_load, cluster, flags, 1)
+            self.add_on(cluster, "direct_queues", run_load, "queues --route leader")
+            if size in (3, 9):
+                for load in ("queues", "locks", "cache"):
+                    self.add_on(cluster, f"default_{load}", run_load, f"{load} --route any")
+                self.add_on(cluster, "default_set", run_sets, CLIENTS["set"], False)
+            if size == 3:
+                self.add_on(cluster, "spread_locks", run_load, "locks --route any --partitions all")
+                flags = f"queues --route any --rate {LOW_RATE}"
+                self.add_on(cluster, "low_rate", run_load, flags, 1)
 
-    def measure_recipe(self):
-        with EmulatedCluster(self.directory / "recipe", 3, RECIPE_GROUPS, RECIPE_GROUPS) as cluster:
-            for size in self.sizes:
-                cluster.grow(size)
+    def prepare_recipe(self):
+        for size in self.sizes:
+            with self.prepared_cluster("recipe", size, RECIPE_GROUPS, RECIPE_GROUPS) as cluster:
                 for load in CLIENTS:
-                    self.measure(f"recipe_{load}", size, run_recipe, cluster, load, size / 3)
+                    self.add_on(cluster, f"recipe_{load}", run_recipe, load, size / 3)
                     if size == 3:
-                        self.measure(f"crowded_{load}", size, run_recipe, cluster, load, 3)
+                        self.add_on(cluster, f"crowded_{load}", run_recipe, load, 3)
 
-    def measure_reads(self):
+    def prepare_reads(self):
         """A cluster that is created with five nodes has five replicas."""
-        with EmulatedCluster(self.directory / "reads", 5, groups=12, partitions=1) as cluster:
-            cluster.grow(5)
+        with self.prepared_cluster("reads", 5, groups=12, partitions=1, founders=5) as cluster:
             for consistency in ("bounded", "follower"):
                 flags = f"tasks --only query --objects 50 --route any --consistency {consistency}"
-                self.measure(f"{consistency}_reads", 5, run_load, cluster, flags)
+                self.add_on(cluster, f"{consistency}_reads", run_load, flags)
 
-    def measure_lists(self):
+    def prepare_lists(self):
         """Both releases run at full speed, and take turns."""
         if self.options.previous is None:
             return
-        with contextlib.ExitStack() as stack:
-            nodes = []
-            for name, binary in (("current", BINARY), ("previous", self.options.previous)):
-                cluster = stack.enter_context(Cluster(self.directory / name, 1))
-                cluster.nodes[1].binary = binary
-                nodes.append(cluster.start().nodes[1])
-                submit_tasks(nodes[-1])
-            self.measure("lists", 1, compare_lists, *nodes)
+        nodes = []
+        for name, binary in (("current", BINARY), ("previous", self.options.previous)):
+            cluster = self.enter_context(Cluster(self.directory / name, 1))
+            cluster.nodes[1].binary = binary
+            nodes.append(cluster.start().nodes[1])
+            submit_tasks(nodes[-1])
+        self.add("lists", 1, compare_lists, *nodes)
 
 
 def submit_tasks(node):
@@ -277,11 +301,14 @@ PARTS = ("control", "defaults", "recipe", "reads", "lists")
 def measure(options):
     results = {**describe_run(options.quick), "busy_percent_before": busy_percent()}
     options.dir.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=options.dir) as directory:
-        benchmark = Benchmark(options, directory)
+    with (
+        tempfile.TemporaryDirectory(dir=options.dir) as directory,
+        Benchmark(options, directory) as benchmark,
+    ):
         for part in options.only or PARTS:
-            getattr(benchmark, f"measure_{part}")()
-    return results | {"slowdown": SLOWDOWN, "runs": options.runs, "rows": benchmark.rows}
+            getattr(benchmark, f"prepare_{part}")()
+        rows = benchmark.run_rounds()
+    return results | {"slowdown": SLOWDOWN, "runs": options.runs, "rows": rows}
 
 
 def main():
