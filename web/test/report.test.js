@@ -25,7 +25,11 @@ async function render(results) {
 }
 
 test('the report has five plots for a load, and the published figures', async () => {
-  const { text, plots } = await render(example())
+  // The example has a fixed rate, so it has no comparison.
+  const results = example()
+  assert.match((await render(results)).text, /To compare it with the published figures, run it .* without --rate/)
+  Object.assign(results.runs[0].loads[0].published, { is_same_load: true, rows: [{ operation: '', field: 'per_second', published: 6500, measured: 2000 }] })
+  const { text, plots } = await render(results)
   assert.equal(plots.length, 5)
   assert.match(text, /All checks passed[^]*election[^]*Compared with the MESI report[^]*6,500/)
   assert.doesNotMatch(text, /undefined|NaN/)
