@@ -379,6 +379,49 @@ def test_a_command_that_its_group_rejects_is_not_logged_as_a_change(node):
     assert "resp queue.drop absent" in (node.data / "audit_started.log").read_text()
 
 
+@pytest.mark.parametrize("way", WAYS)
+def test_an_invalid_flush_is_not_logged_as_a_change(node, way):
+    user = f"invalid_{way}"
+    client = connect(node, token_of(node, user, "--grant", "writer:kv:"))
+    with pytest.raises(redis.ResponseError):
+        WAYS[way](client, ("FLUSHALL", "SOON"))
+    assert not audited(node, user)
+    assert len(audited(node, user, "refused")) == 1
+
+
+def test_each_command_of_a_transaction_is_logged_with_its_own_outcome(node):
+    client = connect(node, token_of(node, "mixed", "--grant", "admin"))
+    outcomes = {
+        "FLUSHALL SOON": "refused",
+        "FLUSHDB": "requested",
+        "CLIENT NO-EVICT perhaps": "refused",
+        "FLUSHDB SOON": "refused",
+        "CONFIG RESETSTAT": "requested",
+        "CLIENT KILL 127.0.0.1:1": "refused",
+        "CLIENT UNBLOCK 0": "requested",
+    }
+    transaction = client.pipeline()
+    for line in outcomes:
+        transaction.execute_command(*line.split())
+    replies = transaction.execute(raise_on_error=False)
+    assert [isinstance(reply, redis.ResponseError) for reply in replies] == [
+        outcome == "refused" for outcome in outcomes.values()
+    ]
+    for outcome, names in (
+        ("requested", ["flushdb", "config|resetstat", "client|unblock"]),
+        ("refused", ["flushall", "client|no-evict", "flushdb", "client|kill"]),
+    ):
+        assert audited(node, "mixed", outcome) == [
+            f"resp {name} default in a transaction" for name in names
+        ]
+
+
+def test_a_script_that_flushes_after_an_invalid_flush_is_logged_as_a_change(node):
+    client = connect(node, token_of(node, "twice", "--grant", "writer:kv:"))
+    client.eval("redis.pcall('flushall', 'soon') redis.call('flushall')", 0)
+    assert audited(node, "twice") == ["resp flushall default in a script"]
+
+
 def test_a_flush_is_logged_as_a_change_even_if_its_client_has_gone(node):
     token = token_of(node, "hasty", "--grant", "writer:kv:")
     client = connect(node, token)

@@ -178,10 +178,21 @@ void Client::log_outcome(ReplyTicket ticket, Code outcome) {
   started_actions_.erase(begin, end);
 }
 
+void Client::audit_end_oldest(ReplyTicket ticket, Code outcome) {
+  if (const auto [oldest, end] = started_actions_.equal_range(ticket); oldest != end) {
+    login_.audit_outcome(oldest->second, outcome);
+    started_actions_.erase(oldest);
+  }
+}
+
 Code code_of_error(std::string_view text) {
   const std::string_view prefix = text.substr(0, text.find_first_of(" \r"));
   const auto info = std::ranges::find(code_table(), prefix, &StatusCodeInfo::resp_prefix);
   return info == code_table().end() ? Code::kInvalidArgument : info->code;
+}
+
+Code code_of_reply(std::string_view reply) {
+  return reply.starts_with('-') ? code_of_error(reply.substr(1)) : Code::kOk;
 }
 
 void Client::run_immediate(CommandTable::Entry& entry, Arguments arguments) {
@@ -861,8 +872,8 @@ Client::ResponseCallback Client::make_reply_callback(ReplyTicket ticket) {
   const NoResponsePolicy policy =
       options_.needs_raft_log() ? NoResponsePolicy::kReplyWithError : NoResponsePolicy::kClose;
   return [this, ticket, policy](const Status& status, std::string_view bytes) {
-    if (status.ok() && bytes.starts_with('-')) {
-      audit_end(ticket, code_of_error(bytes.substr(1)));
+    if (status.ok()) {
+      audit_end(ticket, code_of_reply(bytes));
     }
     finish(ticket, status, policy,
            [&](ReplyWriter& reply) { connection_.end_reply_with(bytes, reply); });

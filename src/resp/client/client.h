@@ -139,6 +139,9 @@ class Client final : public Session {
       log_outcome(ticket, outcome);
     }
   }
+  // Ends only the first action that was started for the ticket and has not ended. The data commands
+  // of a transaction share a ticket, but each has its own outcome.
+  void audit_end_oldest(ReplyTicket ticket, Code outcome);
 
   // ---- tickets for kConcurrent handlers ---------------------------------------------------------
   // Each of these reserves the slot for the command's reply (a ticket). It returns nullopt if the
@@ -294,6 +297,8 @@ class Client final : public Session {
 // Returns the code of an error reply, given without its leading '-'. Redis's own errors, such as
 // WRONGTYPE, count as kInvalidArgument.
 [[nodiscard]] Code code_of_error(std::string_view text);
+// The same for an encoded reply. Returns kOk unless the reply is an error.
+[[nodiscard]] Code code_of_reply(std::string_view reply);
 
 [[nodiscard]] inline Client& client_of(Connection& connection) {
   return static_cast<Client&>(*connection.session());

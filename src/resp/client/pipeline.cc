@@ -435,6 +435,11 @@ void Pipeline::record_script_calls(const kv::RedisBatchResult& result) {
     login_.audit(str_format("{} {} in a script", name, login_.keyspace_name()), outcome);
   };
   for (const std::string_view name : result.destructive_commands) {
+    const auto calls = std::ranges::find(result.script_calls, name, &redis::ScriptCallCount::name);
+    if (calls != result.script_calls.end() && calls->failed == calls->executed) {
+      audit(name, "refused");
+      continue;
+    }
     audit(name, "requested");
     login_.report_flush(name, database_of_scripts(in_flight_batch_, result),
                         deadline_ - kLeaderTimeout);

@@ -194,6 +194,11 @@ std::string plan_exec(const PendingExec& exec, CommandBatch& batch, Route& route
   return {};
 }
 
+bool is_audited(const Transaction::QueuedCommand& command) {
+  const uint32_t flags = command.entry->spec->flags;
+  return redis::is_destructive(flags) || (flags & kAdmin) != 0;
+}
+
 // Adds the commands of a committed transaction to the statistics. Their execution time is
 // attributed to EXEC.
 void count_calls(const PendingExec& exec) {
@@ -209,7 +214,6 @@ void count_calls(const PendingExec& exec) {
 void write_exec(const PendingExec& exec, const kv::RedisBatchResult& result) {
   Client& client = exec.client;
   Connection& connection = client.connection();
-  client.audit_end(exec.reply_part_tickets.front(), Code::kOk);
   client.login().select(result.db);
   count_calls(exec);
   std::string_view replies = result.replies;
@@ -233,6 +237,9 @@ void write_exec(const PendingExec& exec, const kv::RedisBatchResult& result) {
               .table.find_by_arguments(exec.contents->arguments_of(*next))
               ->stats.failed;
       }
+      if (is_audited(*next)) {
+        client.audit_end_oldest(*part, code_of_reply(command_reply));
+      }
       bytes += command_reply.size();
     }
     const std::string_view part_replies = replies.substr(0, bytes);
@@ -250,7 +257,11 @@ void write_exec(const PendingExec& exec, const kv::RedisBatchResult& result) {
     const Arguments arguments = exec.contents->arguments_of(*next);
     const DispatchSpec& action = next->entry->spec->action;
     if (action.run != nullptr) {
-      connection.finish(part[1], [&](ReplyWriter& reply) { action.run(client, arguments, reply); });
+      connection.finish(part[1], [&](ReplyWriter& reply) {
+        const size_t begin = reply.out().size();
+        action.run(client, arguments, reply);
+        client.audit_end(part[1], code_of_reply(std::string_view(reply.out()).substr(begin)));
+      });
     } else {
       action.start(client, arguments, part[1]);
     }
@@ -264,8 +275,9 @@ void on_exec_answer(const PendingExec& exec, bool is_fenced, const Status& statu
   if (status.ok() && result.conditions_met) {
     return write_exec(exec, result);
   }
-  exec.client.audit_end(exec.reply_part_tickets.front(),
-                        status.ok() ? Code::kPreconditionFailed : status.code());
+  for (const ReplyTicket part : exec.reply_part_tickets) {
+    exec.client.audit_end(part, status.ok() ? Code::kPreconditionFailed : status.code());
+  }
   if (!is_fenced && is_outcome_unknown(status)) {
     return connection.close();
   }
@@ -354,15 +366,17 @@ void start_exec(Client& client, Arguments arguments, ReplyTicket ticket) {
   }
   report_flushes(*exec);
   for (const Transaction::QueuedCommand& queued : exec->contents->commands) {
-    if (redis::is_destructive(queued.entry->spec->flags) ||
-        (queued.entry->spec->flags & kAdmin) != 0) {
-      client.audit_start(ticket, str_format("{} {} in a transaction", queued.entry->name,
-                                            client.login().keyspace_name()));
-    }
     client.context().monitors.feed(client, *queued.entry, exec->contents->arguments_of(queued));
+    std::vector<ReplyTicket>& parts = exec->reply_part_tickets;
     if (!queued.runs_in_state_machine) {
-      exec->reply_part_tickets.push_back(client.connection().begin_part());
-      exec->reply_part_tickets.push_back(client.connection().begin_part());
+      parts.push_back(client.connection().begin_part());
+    }
+    if (is_audited(queued)) {
+      client.audit_start(parts.back(), str_format("{} {} in a transaction", queued.entry->name,
+                                                  client.login().keyspace_name()));
+    }
+    if (!queued.runs_in_state_machine) {
+      parts.push_back(client.connection().begin_part());
     }
   }
   if (route.group.none()) {
