@@ -1,7 +1,7 @@
 include(cmake/versions.cmake)
 quorate_require(CMake ${CMAKE_VERSION} 4.4)
 cmake_minimum_required(VERSION 4.4)
-project(quorate VERSION 0.4.0 LANGUAGES CXX)
+project(quorate VERSION 0.5.0 LANGUAGES CXX)
 quorate_require_compiler()
 set(Python3_FIND_VIRTUALENV STANDARD)  # prefer PATH to an active environment, which may be older
 find_package(Python3 REQUIRED COMPONENTS Interpreter)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Each push is built and tested as `./dev test --all` does it. A tag such as v0.4.0 becomes a release, with what
+# Each push is built and tested as `./dev test --all` does it. A tag such as v0.5.0 becomes a release, with what
 # `./dev package` makes attached to it.
 name: build
 on:

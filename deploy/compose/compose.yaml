@@ -12,7 +12,7 @@
 name: quorate
 
 x-quorate: &quorate
-  image: localhost/quorate:0.4.0
+  image: localhost/quorate:0.5.0
   # A restart helps after exit code 1 (runtime failure), but not after 2 (invalid settings) or 3 (data
   # unusable, or rejected by the cluster). Compose cannot distinguish the codes, so it gives up after
   # ten attempts, which take about two minutes. 'compose logs' shows the reason.

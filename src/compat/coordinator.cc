@@ -684,7 +684,7 @@ constexpr Route kRoutes[] = {
       {},
       BodyKind::kNone,
       "",
-      R"({"status":"running","version":"0.4.0","uptime":60,"workers":{"total":1,"active":0,)"
+      R"({"status":"running","version":"0.5.0","uptime":60,"workers":{"total":1,"active":0,)"
       R"("idle":1},"tasks":{"total":1,"pending":1,"running":0,"completed":0,"failed":0}})"},
      get_status,
      ServiceId::kNode},

@@ -405,7 +405,7 @@ constexpr RouteDefinition<Admin> kClusterRoutes[] = {
       .pattern = "/cluster/status",
       .group = "Cluster",
       .summary = "Nodes, groups, leaders, terms, lag and uptime, as this node sees them.",
-      .response_example = R"({"node":1,"version":"0.4.0","leader":1,"ready":true,"nodes":[],)"
+      .response_example = R"({"node":1,"version":"0.5.0","leader":1,"ready":true,"nodes":[],)"
                           R"("groups":[]})"},
      get_status},
     {{.method = Method::kGet,

@@ -125,4 +125,4 @@ __all__ = [
     "WorkerInfo",
     "command",
 ]
-__version__ = "0.4.0"
+__version__ = "0.5.0"
