@@ -57,14 +57,15 @@ class Connection:
             "redis_connect_func": select_keyspace if keyspace else None,
         }
         self._links = [
-            (redis.SSLConnection if credentials else redis.Connection)(
-                host=node.client_host, port=node.resp, **options
+            (redis.SSLConnection if "ssl_ca_certs" in credentials else redis.Connection)(
+                host=node.client_host, port=node.resp, **{"password": node.token, **options}
             )
             for node in nodes
         ]
         self._home = self._current = home % len(nodes)
         self._calls = 0
         self.in_database = functools.partial(Connection, nodes, home, keyspace, **credentials)
+        self.with_login = functools.partial(Connection, nodes, home, keyspace, database)
 
     def call(self, *command):
         return self.retry(lambda _: command)
@@ -247,16 +248,17 @@ class Queue(Workload):
 
     BACKLOG = 50
 
-    def __init__(self, addresses, **credentials):
+    def __init__(self, addresses, library=quorate, **credentials):
         super().__init__("queue")
-        self.queue = quorate.Queue("mails", addresses, timeout=STALLED_AFTER, **credentials)
+        self.library = library
+        self.queue = library.Queue("mails", addresses, timeout=STALLED_AFTER, **credentials)
 
     def execute(self, number):
         self.timed(self.queue.produce, str(number), key="all")
         while number > self.BACKLOG:
             for message in self.queue.consume(wait=1, lease=3):
                 expect("the next message", int(message.text), number - self.BACKLOG)
-                with contextlib.suppress(quorate.LeaseLost):  # the message must then come again
+                with contextlib.suppress(self.library.LeaseLost):  # the message must come again
                     message.ack()
                     return
 
@@ -274,10 +276,10 @@ class Cache(Workload):
 
     KEYS = 50
 
-    def __init__(self, readers, addresses, **credentials):
+    def __init__(self, readers, addresses, library=quorate, **credentials):
         super().__init__("cache")
         self.readers = readers
-        self.cache = quorate.Cache("default", addresses, timeout=STALLED_AFTER, **credentials)
+        self.cache = library.Cache("default", addresses, timeout=STALLED_AFTER, **credentials)
 
     def execute(self, number):
         if number > self.KEYS:

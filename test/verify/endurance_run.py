@@ -20,6 +20,7 @@ import threading
 import time
 import traceback
 
+import access
 from cluster import BINARY, Cluster
 from endurance_clients import (
     STALLED_AFTER,
@@ -105,9 +106,13 @@ def run_cli(*words, environment=None, binary=BINARY):
 def check_restore(archive, workloads, directory):
     """Restores an archive into a new cluster, and compares that with the ledgers."""
     run_cli("backup", "verify", archive)
-    with Cluster(directory, 1, SETTINGS) as cluster:
-        node = cluster.start().nodes[1]
-        run_cli("restore", archive, "--node", f"127.0.0.1:{node.http}", "--timeout", "60s")
+    directory.mkdir()
+    with Cluster(directory, 1, {**SETTINGS, **access.secured(directory)}) as cluster:
+        node = cluster.nodes[1]
+        node.token = access.ROOT
+        cluster.start()
+        target = "--node", f"127.0.0.1:{node.http}", "--token", node.token
+        run_cli("restore", archive, *target, "--timeout", "60s")
         for workload in workloads:
             workload.check_stored(Connection([node], 0))
 

@@ -61,7 +61,8 @@ class BalancedConnection(Connection):
     CALLS_MAX, SOCKET_TIMEOUT = math.inf, None
 
     def __init__(self, site):
-        super().__init__([types.SimpleNamespace(client_host="127.0.0.1", resp=site.port)], 0)
+        balancer = types.SimpleNamespace(client_host="127.0.0.1", resp=site.port, token=None)
+        super().__init__([balancer], 0)
 
     def _is_transient(self, error):
         return isinstance(error, redis.OutOfMemoryError) or super()._is_transient(error)

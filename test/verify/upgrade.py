@@ -50,7 +50,7 @@ DATABASE_COUNT = 16
 FINALIZE = "quorate cluster upgrade finalize"
 # The Redis commands that this build's format level adds. Each has the commands that prepare its key
 # `k`, and its reply: {"DELEX k IFEQ v": ("SET k v", 1)}.
-NEW_COMMANDS = {}
+NEW_COMMANDS = {"INCREX k": ("SET k 1", [2, 1])}
 
 
 def build_previous_release(*targets):
@@ -79,12 +79,19 @@ def find_old_server(options):
 
 
 def connect(node):
-    return redis.Redis(port=node.resp, socket_timeout=30, retry=None, decode_responses=True)
+    return redis.Redis(
+        port=node.resp, password=node.token, socket_timeout=30, retry=None, decode_responses=True
+    )
+
+
+def run_at(node, commands):
+    login = [[b"AUTH", node.token.encode()]] if node.token else []
+    return run_all(node.resp, login + commands)[len(login) :]
 
 
 def try_new_commands(node):
     def last_reply(lines):
-        return parsed(run_all(node.resp, [line.encode().split() for line in lines.split(";")])[-1])
+        return parsed(run_at(node, [line.encode().split() for line in lines.split(";")])[-1])
 
     return [last_reply(f"DEL k; {setup}; {line}") for line, (setup, _) in NEW_COMMANDS.items()]
 
@@ -119,7 +126,7 @@ def run_random_commands(node, keyspace="default"):
         for context in map(in_random_context, random_commands(random, 12, family)):
             spans.append(slice(len(pipeline), len(pipeline) + len(context)))
             pipeline += context
-    replies = run_all(node.resp, pipeline)
+    replies = run_at(node, pipeline)
     assert replies[0] == b"+OK\r\n", replies[0]
     return [reply_within(replies[span]) for span in spans]
 
@@ -481,8 +488,13 @@ def main():
     check_graceful_upgrade_of_write_back(old)
     check_upgrade_on_a_trusted_network(old)
     check_denial_of_scripts(old)
-    settings = AGED_SETTINGS if options.aged else SETTINGS
-    with Cluster(tempfile.mkdtemp(prefix="quorate-upgrade-"), settings=settings) as cluster:
+    directory = pathlib.Path(tempfile.mkdtemp(prefix="quorate-upgrade-"))
+    settings = {**AGED_SETTINGS, **secured(directory)} if options.aged else SETTINGS
+    with Cluster(directory, settings=settings) as cluster:
+        if options.aged:
+            os.environ["QUORATE_TOKEN"] = ROOT_TOKEN
+            for node in cluster.nodes.values():
+                node.token = ROOT_TOKEN
         upgrades = Upgrades(cluster, old, BINARY)
         with AgedCluster(cluster, old) if options.aged else contextlib.nullcontext() as aged:
             upgrades.run(options.cycles, aged)

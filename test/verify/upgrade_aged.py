@@ -7,8 +7,10 @@ workloads of the endurance run use the cluster, and compare every response with 
 
 import concurrent.futures
 import contextlib
+import importlib.util
 import itertools
 import os
+import pathlib
 import random
 import socket
 import sys
@@ -19,6 +21,7 @@ import redis
 from cluster import BINARY
 from endurance_clients import (
     STALLED_AFTER,
+    Backlog,
     Cache,
     Connection,
     KeyedStreamJob,
@@ -31,15 +34,25 @@ from endurance_clients import (
     expect,
 )
 from endurance_run import STEP_SECONDS, Daemon, check_restore, run_cli
+from spill import SPILL_EVERYTHING, spilled_bytes
 from upgrade_waiters import Waiters
 from verify_clients import fields_of
 
 # As by default, the keys are in one partition, and the log may grow long.
-AGED_SETTINGS = {"cluster.partitions": 1}
+AGED_SETTINGS = {"cluster.partitions": 1, **SPILL_EVERYTHING}
+
+
+def python_client_of(server):
+    """Imports the Python client from the source tree in which this server was built."""
+    source = pathlib.Path(server).parents[2] / "clients/python/quorate/__init__.py"
+    spec = importlib.util.spec_from_file_location("previous_quorate", source)
+    sys.modules[spec.name] = library = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(library)
+    return library
 
 
 def run_pipeline(node, commands):
-    with redis.Redis(port=node.resp, socket_timeout=120, protocol=2) as client:
+    with redis.Redis(port=node.resp, password=node.token, socket_timeout=120, protocol=2) as client:
         batch = client.pipeline(transaction=False)
         for command in commands:
             batch.execute_command(*command)
@@ -175,6 +188,79 @@ class Tasks:
         expect("the list of tasks", sorted(payloads), sorted(self.runs[::2]))
 
 
+class Users:
+    """Each user keeps exactly the permissions that its rules gave it in the old release."""
+
+    RULES = {
+        "reader": "~mine:* +@read",
+        "writer": "~mine:* +@read +@write",
+        "careful": "~* +@all -@dangerous",
+    }
+    # The users that may run each command.
+    ALLOWED = {
+        "GET mine:a": {"reader", "writer", "careful"},
+        "GET theirs": {"careful"},
+        "DEL mine:a": {"writer", "careful"},
+        "EVAL return(redis.call('get','mine:a')) 0": {"reader", "writer", "careful"},
+        "EVAL return(redis.call('del','mine:a')) 0": {"writer", "careful"},
+        "SORT mine:a": {"writer"},
+        "ACL USERS": set(),
+    }
+
+    def __init__(self, connection):
+        for name, rules in self.RULES.items():
+            connection.call("ACL", "SETUSER", name, "on", f">password-of-{name}", *rules.split())
+
+    def check_stored(self, connection):
+        logins = {
+            name: connection.with_login(username=name, password=f"password-of-{name}")
+            for name in self.RULES
+        }
+        for line, allowed in self.ALLOWED.items():
+            found = {name for name, login in logins.items() if self._may_run(login, line)}
+            expect(f"the set of users that may run {line}", found, allowed)
+
+    def _may_run(self, connection, line):
+        try:
+            connection.call(*line.split())
+        except redis.ResponseError as error:
+            is_denied_in_script = "The user executing the script can't" in str(error)
+            if is_denied_in_script or isinstance(error, redis.exceptions.NoPermissionError):
+                return False
+            raise
+        return True
+
+
+class Fractions(Workload):
+    """A script stores a Lua number as text. That has 17 digits until the upgrade is finalized,
+    whichever release leads, and then the fewest that identify the number. Stored text stays."""
+
+    SCRIPT = """
+        local price = ARGV[1] / 100
+        redis.call('RPUSH', KEYS[1], price)
+        redis.call('ZADD', KEYS[2], price, ARGV[1])
+        return redis.call('LINDEX', KEYS[1], -1)"""
+
+    def __init__(self, connection):
+        super().__init__("fractions")
+        self.connection, self.texts = connection, []
+        self.shortened = 0  # the number of texts that the old release would have made longer
+
+    def execute(self, number):
+        cents = 100 * number + 99
+        text = self.connection.once("EVAL", self.SCRIPT, 2, "prices", "scores", cents).decode()
+        long, short = f"{cents / 100:.17g}", repr(cents / 100)
+        self.shortened += text != long
+        expect("the text of a price", text, short if self.shortened else long)
+        self.texts.append(text)
+
+    def check_stored(self, connection):
+        stored = connection.call("LRANGE", "prices", 0, -1)
+        expect("the list of prices", [text.decode() for text in stored], self.texts)
+        scores = connection.call("ZRANGE", "scores", 0, -1, "WITHSCORES")[1::2]
+        expect("the list of scores", [*map(float, scores)], [*map(float, self.texts)])
+
+
 class Commands(Workload):
     """The clients of both releases take turns to run a command on a task worker."""
 
@@ -206,6 +292,8 @@ class SmallWrites:
 
     def __init__(self, node):
         with socket.create_connection(("127.0.0.1", node.resp), 120) as link:
+            link.send(f"AUTH {node.token}\r\n".encode())
+            expect("the reply to AUTH", link.recv(100), b"+OK\r\n")
             for number in range(1, self.COUNT + 1):
                 link.send(b"INCR small\r\n")
                 expect("the counter of small writes", link.recv(100), b":%d\r\n" % number)
@@ -215,7 +303,8 @@ class SmallWrites:
 
 
 class AgedCluster:
-    """Ages a running cluster of the release `old`, whose stream engine must be beside it."""
+    """Ages a running cluster of the release `old`, which must be in its source tree, beside its
+    stream engine. The cluster has access control, and QUORATE_TOKEN must be its root token."""
 
     def __init__(self, cluster, old):
         self.cluster, self.old, self.directory = cluster, old, cluster.directory
@@ -224,12 +313,15 @@ class AgedCluster:
         self.environment = {**os.environ, "QUORATE_NODES": addresses}
         self._run_old(*VolatileKeys.CREATE)
         self.jobs = [StreamJob(self.connect(0)), KeyedStreamJob(self.connect(1))]
+        self.fractions, library = Fractions(self.connect(2)), python_client_of(old)
         self.workloads = [
             *self.jobs,
+            self.fractions,
+            Backlog(self.connect(0)),
             Keys("keys", self.connect(1)),
             Locks(self.connect(2)),
-            Queue(addresses),
-            Cache([*map(self.connect, range(3))], addresses),
+            Queue(addresses, library),
+            Cache([*map(self.connect, range(3))], addresses, library),
             VolatileKeys([self.connect(home, "pages") for home in range(3)]),
         ]
         self.waiters = Waiters(self.nodes)
@@ -248,12 +340,13 @@ class AgedCluster:
         self.tasks = Tasks(first)
         self.fences = [Fences(first, database) for database in (0, 1, 15)]
         self.objects = [Queues(first), SpilledMessages(first), self.tasks, *self.fences]
+        self.objects.append(Users(self.connect(0)))
         self._check_old_files("backup.qb", "backup")
         # A backup takes snapshots, so the small writes must come after the archive's base backup.
         self._check_old_files("archive", "backup", "follow", "--once")
         self.objects.append(SmallWrites(first))
         self._check_old_files("archive", "backup", "follow", "--once")
-        assert all(any(node.data.glob("spill/*")) for node in self.nodes), "nothing has spilled"
+        self._wait_for_spilling()
 
     def connect(self, home, keyspace=None):
         return Connection(self.nodes, home, keyspace)
@@ -282,7 +375,10 @@ class AgedCluster:
             if load.done():
                 load.result()
         self._wait_for_jobs()
-        self._check_objects(random.randrange(3))
+        expect("the number of prices with fewer digits", self.fractions.shortened, 0)
+        self._wait_for_spilling()
+        for home in range(3):
+            self._check_objects(home)
         node = random.choice(self.nodes)
         run_cli("backup", os.devnull, "--node", f"127.0.0.1:{node.http}", binary=node.binary)
 
@@ -300,6 +396,8 @@ class AgedCluster:
         for job in self.jobs:
             job.wait_for_sums(job.steps)
         self.worker.kill()
+        assert self.fractions.shortened, "scripts still store 17 digits"
+        self._wait_for_spilling()
         self.objects += self.workloads
         for home in range(3):
             self._check_objects(home)
@@ -313,7 +411,8 @@ class AgedCluster:
             f"all aged objects are intact, also in the archive of both releases; the stream jobs "
             f"have written each of {sum(job.windows for job in self.jobs)} sums once; "
             f"{self.waiters.served} waiting clients were served; the old task worker has run "
-            f"{self.commands.steps} commands"
+            f"{self.commands.steps} commands; {self.fractions.shortened} of {self.fractions.steps} "
+            "prices have fewer digits"
         )
 
     def _start_jobs(self):
@@ -351,6 +450,16 @@ class AgedCluster:
                 (f"the {job.NAME} has stalled" for job in self.jobs if job.windows <= windows[job]),
                 "",
             )
+        )
+
+    def _wait_for_spilling(self):
+        least = 0.9 * Backlog.LENGTH * Backlog.JOB_BYTES
+        self.cluster.wait(
+            lambda: [
+                f"the backlog of node {node.number} is not on disk"
+                for node in self.nodes
+                if spilled_bytes(node) < least
+            ]
         )
 
     def _check_old_files(self, name, *command):

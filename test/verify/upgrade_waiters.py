@@ -27,7 +27,9 @@ def waiter(function):
 
 @contextlib.contextmanager
 def sent(node, *command, protocol=2):
-    link = redis.Connection(port=node.resp, socket_timeout=STALLED_AFTER, protocol=protocol)
+    link = redis.Connection(
+        port=node.resp, password=node.token, socket_timeout=STALLED_AFTER, protocol=protocol
+    )
     link.send_command(*command)
     yield link
     link.disconnect()
