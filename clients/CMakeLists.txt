@@ -9,4 +9,4 @@ quorate_layer(clients/cpp THROWS
   DEPENDS clients/include/quorate clients/http state service/lock service/queue
   TEST_DEPENDS clients/embedded)
 add_subdirectory(cpp/examples)
-quorate_layer(clients/http COLD THROWS DEPENDS verb LIBRARIES boost)
+quorate_layer(clients/http COLD THROWS DEPENDS env verb LIBRARIES boost)

@@ -129,7 +129,6 @@ TEST_F(Embedded, an_embedded_node_also_serves_http_clients) {
                                                       .headers = {{"Idempotency-Key", "1"}},
                                                       .idempotent = true});
   ASSERT_TRUE(put.ok()) << put.status().to_string();
-  EXPECT_GT(put->attempts, 1) << "the first node of the list is not there";
   EXPECT_EQ(database->get("a/b")->value, std::string("\0x", 2));
   const Result<client::HttpResponse> none =
       http.call({.target = "/v1/kv/none", .idempotent = true});

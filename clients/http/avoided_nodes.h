@@ -4,14 +4,27 @@
 #pragma once
 
 #include <chrono>
+#include <condition_variable>
+#include <functional>
 #include <map>
 #include <mutex>
+#include <stop_token>
 #include <string>
+#include <thread>
+#include <vector>
 
 namespace quorate::client {
 
 class AvoidedNodes {
  public:
+  // Returns true if the node has responded. It runs on its own thread, and may outlive its caller.
+  using Check = std::function<bool(const std::string& node, const std::stop_token& stop)>;
+
+  // Waits until one of `nodes` has responded, or all checks have failed, but at most for `timeout`.
+  // The first node has a short head start. If it does not respond in that time, all the others are
+  // checked together, and each node is avoided until it responds. Only the first call checks.
+  void await_first_node(const std::vector<std::string>& nodes, const Check& check,
+                        std::chrono::nanoseconds timeout);
   void add(const std::string& node);
   void remove(const std::string& node);
   // Returns true if the caller should now check the health of an avoided node. A check of a silent
@@ -23,8 +36,16 @@ class AvoidedNodes {
  private:
   using Clock = std::chrono::steady_clock;
 
-  std::mutex mutex_;
-  std::map<std::string, Clock::time_point> next_checks_;  // by address; guarded by mutex_
+  // REQUIRES: mutex_ is held.
+  void start_first_check(const std::string& node, const Check& check);
+
+  std::once_flag first_checks_once_;
+  std::condition_variable first_check_finished_;
+  std::mutex mutex_;                                      // guards the members below
+  std::map<std::string, Clock::time_point> next_checks_;  // by address
+  size_t failed_first_checks_ = 0;
+  bool has_first_response_ = false;
+  std::vector<std::jthread> first_checks_;  // declared last, because they use the other members
 };
 
 }  // namespace quorate::client

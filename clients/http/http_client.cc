@@ -172,13 +172,26 @@ Status final_error(bool maybe_applied, const Status& last_error) {
   return last_error;
 }
 
-Status failure_of(const SendOutcome& outcome, const std::string& node) {
-  if (outcome.permanent_error != Code::kOk) {
-    return Status(outcome.permanent_error, str_format("{}: {}", node, outcome.error_message));
+NodeHealth check_health(Connection& to_node, const std::string& cluster_id, Duration timeout) {
+  HttpRequest request = {.target = "/readyz"};
+  set_header(kClusterIdHeader, cluster_id, request);
+  const SendOutcome outcome = to_node.attempt(request, timeout);
+  if (outcome.progress != SendProgress::kAnswered) {
+    return NodeHealth::kSilent;
   }
-  return Status(
-      Code::kUnavailable, str_format("{}: {}", node, outcome.error_message),
-      outcome.progress == SendProgress::kNotConnected ? Reason::kCannotConnect : Reason::kNone);
+  if (outcome.response.status == 200) {
+    return NodeHealth::kReady;
+  }
+  return outcome.response.status == 503 ? NodeHealth::kUnready : NodeHealth::kUnknown;
+}
+
+AvoidedNodes::Check first_check_of(Options options, std::string cluster_id) {
+  options.discovery = nullptr;  // a thread must not own the object that joins it
+  return [options, cluster_id](const std::string& node, const std::stop_token& stop) {
+    const std::unique_ptr<Connection> connection = make_connection(options, node);
+    connection->set_keep_waiting([&stop] { return !stop.stop_requested(); });
+    return check_health(*connection, cluster_id, kHealthCheckTimeout) != NodeHealth::kSilent;
+  };
 }
 
 }  // namespace
@@ -199,8 +212,41 @@ struct HttpClient::State {
   void begin_call() {
     next_backoff = kInitialRetryBackoff;
     was_wait_interrupted = false;
-    leave_avoided_node();
+    choose_first_node();
     move_to_leader();
+  }
+
+  void choose_first_node() {
+    permanent_errors.clear();
+    if (options.nodes.size() > 1 && !std::exchange(has_awaited_first_node, true)) {
+      const Duration timeout = std::min(kHealthCheckTimeout, options.timeout / 4);
+      avoided_nodes().await_first_node(options.nodes,
+                                       first_check_of(options, cluster_pin().expected_id()),
+                                       std::chrono::nanoseconds(timeout.nanos()));
+    }
+    // The node may have failed in an earlier call, or for another client of this program.
+    if (avoided_nodes().contains(node) && has_usable_node()) {
+      use_node(nodes_by_preference().front());
+    }
+  }
+
+  // Returns the error of an attempt without a response. An error such as a wrong certificate may
+  // concern only one address, so it is final only once all configured addresses have given one.
+  Status record_failure(const SendOutcome& outcome) {
+    std::string message = str_format("{}: {}", node, outcome.error_message);
+    if (outcome.permanent_error != Code::kOk) {
+      permanent_errors[node] = message;
+      const bool is_final = std::ranges::all_of(
+          options.nodes, [this](const auto& other) { return permanent_errors.contains(other); });
+      return Status(is_final ? outcome.permanent_error : Code::kUnavailable, message);
+    }
+    permanent_errors.erase(node);
+    if (!permanent_errors.empty()) {
+      message += "; " + permanent_errors.begin()->second;
+    }
+    return Status(
+        Code::kUnavailable, message,
+        outcome.progress == SendProgress::kNotConnected ? Reason::kCannotConnect : Reason::kNone);
   }
 
   SendOutcome attempt(const HttpRequest& request, Duration timeout) {
@@ -312,7 +358,8 @@ struct HttpClient::State {
     if (check_connection == nullptr || !check_connection->is_reusable()) {
       check_connection = make_connection(options, node);
     }
-    const NodeHealth health = check_health(*check_connection, kHealthCheckTimeout);
+    const NodeHealth health =
+        check_health(*check_connection, cluster_pin().expected_id(), kHealthCheckTimeout);
     const bool has_failed = health == NodeHealth::kSilent || health == NodeHealth::kUnready;
     failed_checks = has_failed ? failed_checks + 1 : 0;
     silent_checks = health == NodeHealth::kSilent ? silent_checks + 1 : 0;
@@ -327,23 +374,11 @@ struct HttpClient::State {
            !(check_policy.is_long_running && silent_checks >= kSilentChecksMax);
   }
 
-  NodeHealth check_health(Connection& to_node, Duration timeout) {
-    HttpRequest request = {.target = "/readyz"};
-    set_cluster_header(request);
-    const SendOutcome outcome = to_node.attempt(request, timeout);
-    if (outcome.progress != SendProgress::kAnswered) {
-      return NodeHealth::kSilent;
-    }
-    if (outcome.response.status == 200) {
-      return NodeHealth::kReady;
-    }
-    return outcome.response.status == 503 ? NodeHealth::kUnready : NodeHealth::kUnknown;
-  }
-
   // Checks a configured node, and stops avoiding it if it is ready.
   bool is_ready(size_t index, Duration timeout) {
     const std::string& address = options.nodes[index];
-    if (check_health(*make_connection(options, address), timeout) != NodeHealth::kReady) {
+    if (check_health(*make_connection(options, address), cluster_pin().expected_id(), timeout) !=
+        NodeHealth::kReady) {
       return false;
     }
     avoided_nodes().remove(address);
@@ -378,13 +413,6 @@ struct HttpClient::State {
   void use_node(size_t index) {
     node_index = index;
     node = options.nodes[index];
-  }
-
-  // The node may have failed in an earlier call, or for another client of this program.
-  void leave_avoided_node() {
-    if (avoided_nodes().contains(node) && has_usable_node()) {
-      use_node(nodes_by_preference().front());
-    }
   }
 
   // Checks whether one of the avoided nodes is back. That may take long, so it is only for calls
@@ -467,6 +495,8 @@ struct HttpClient::State {
   std::unique_ptr<Connection> connection;
   bool was_wait_interrupted = false;  // see HttpClient::was_wait_interrupted()
   Duration next_backoff = kInitialRetryBackoff;
+  bool has_awaited_first_node = false;
+  std::map<std::string, std::string> permanent_errors;  // their messages in this call, by address
 
   // ---- the health checks of the current attempt
   HealthCheckPolicy check_policy = {};
@@ -492,22 +522,21 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
   if (state_->options.nodes.empty()) {
     return Status(Code::kInvalidArgument, "no node is given");
   }
-  const Instant deadline = now() + state_->options.timeout;
+  const Instant started_at = now();
+  const Instant deadline = started_at + state_->options.timeout;
+  const LeaseClock::time_point call_started_at = LeaseClock::now();
   state_->begin_call();
   Status last_error;
-  const Instant started_at = now();
   HttpRequest attempt_request = request;  // the call with the headers of this attempt
   bool maybe_applied = false;             // an attempt of this write may have taken effect
   bool is_error_from_node = false;        // `last_error` came from a node, not from the connection
   bool reached_node = false;              // a node has responded to an earlier attempt
-  const LeaseClock::time_point call_started_at = LeaseClock::now();
   for (int attempts = 1;; ++attempts) {
     // If an attempt may have taken effect, the cluster must reject retries too old to deduplicate.
     if (maybe_applied || request.idempotency_key_age > Duration() ||
         (request.is_blocking && attempts > 1)) {
       set_age_header(request.idempotency_key_age, call_started_at, attempt_request);
     }
-    const std::string target_node = state_->node;
     const Duration timeout = std::min(state_->options.attempt_timeout, deadline - now());
     if (!has_timeout_header(request)) {
       set_timeout_header(timeout, attempt_request);
@@ -535,12 +564,13 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
                   (retry == RetrySafety::kWithIdempotencyKey && request.idempotent);
     } else {
       maybe_applied |= outcome.progress == SendProgress::kSent && !is_read_only_request(request);
-      if (outcome.permanent_error != Code::kOk && !state_->has_usable_node()) {
-        return final_error(maybe_applied, failure_of(outcome, target_node));
+      const Status failure = state_->record_failure(outcome);
+      if (failure.code() != Code::kUnavailable) {
+        return final_error(maybe_applied, failure);
       }
       // An earlier error from a node is more informative than this connection error.
       if (!is_error_from_node) {
-        last_error = failure_of(outcome, target_node);
+        last_error = failure;
       }
     }
     if (!may_retry) {
@@ -561,7 +591,7 @@ Result<HttpResponse> HttpClient::call(const HttpRequest& request) {
 Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
                           const OnChunk& on_chunk) {
   Status last_error(Code::kInvalidArgument, "no node is given");
-  state_->leave_avoided_node();
+  state_->choose_first_node();
   for (size_t attempts = 0; attempts < state_->options.nodes.size(); ++attempts) {
     bool caller_stopped = false;
     bool has_begun = false;
@@ -594,14 +624,10 @@ Status HttpClient::stream(const HttpRequest& request, Duration idle_timeout,
         last_error = status_of(outcome.response);
       }
     } else {
-      last_error = failure_of(outcome, target_node);
+      last_error = state_->record_failure(outcome);
       state_->avoided_nodes().add(target_node);
     }
-    // A rejected certificate may concern only this address.
-    const bool may_try_another_node =
-        outcome.progress != SendProgress::kAnswered && !has_begun && state_->has_usable_node();
-    if (!last_error.ok() && info_of(last_error.code()).retry == RetrySafety::kNo &&
-        !may_try_another_node) {
+    if (!last_error.ok() && info_of(last_error.code()).retry == RetrySafety::kNo) {
       return last_error;
     }
     state_->switch_node(nullptr);  // a node ends a stream only if it cannot continue

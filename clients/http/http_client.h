@@ -11,6 +11,9 @@
 // retries go to the next node in the list. A retried write states the time since its first attempt,
 // so that the cluster can reject a retry that is too old to deduplicate.
 //
+// With several addresses, the first call of a program waits until one of them has responded to a
+// health check, so that no call is sent to an address that was silent from the start.
+//
 // One connection is kept open. An HttpClient must not be used by several threads at once.
 #pragma once
 

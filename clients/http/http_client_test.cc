@@ -8,13 +8,18 @@
 #include <unistd.h>
 
 #include <chrono>
+#include <memory>
+#include <semaphore>
 #include <string>
 #include <thread>
 
+#include "clients/http/node_discovery.h"
 #include "testing/listener.h"
 
 namespace quorate::client {
 namespace {
+
+constexpr std::chrono::hours kForever(24);
 
 // Accepts a connection, and reads the head of its request.
 int accept_request(const testing::LoopbackListener& listener) {
@@ -38,6 +43,51 @@ void refuse_one_request(const testing::LoopbackListener& listener) {
   respond_and_close(accept_request(listener), "503 Service Unavailable");
 }
 
+// Returns the state of a program whose first checks are over, so that a test sees only later ones.
+std::shared_ptr<NodeDiscovery> after_first_checks() {
+  auto discovery = std::make_shared<NodeDiscovery>();
+  discovery->avoided_nodes.await_first_node(
+      {"any"}, [](const std::string&, const std::stop_token&) { return true; }, kForever);
+  return discovery;
+}
+
+// The check of a silent node never ends, and neither would a wait for it.
+TEST(http_client, the_first_call_does_not_wait_for_the_checks_of_silent_nodes) {
+  AvoidedNodes avoided;
+  const auto check = [](const std::string& node, const std::stop_token& stop) {
+    std::binary_semaphore stopped(0);
+    const std::stop_callback on_stop(stop, [&stopped] { stopped.release(); });
+    if (node != "healthy") {
+      stopped.acquire();
+    }
+    return node == "healthy";
+  };
+  avoided.await_first_node({"first", "second", "healthy"}, check, kForever);
+  EXPECT_TRUE(avoided.contains("first") && avoided.contains("second"));
+  EXPECT_FALSE(avoided.contains("healthy"));
+}
+
+// A Redis port is a permanent error of one address, like a wrong certificate.
+TEST(http_client, a_permanent_error_of_one_address_does_not_end_the_retries_at_the_others) {
+  const testing::LoopbackListener restarting;
+  const testing::LoopbackListener redis;
+  std::thread nodes([&] {
+    close(accept_request(restarting));
+    const int connection = accept_request(redis);
+    constexpr std::string_view kError = "-ERR unknown command\r\n\r\n";
+    (void)send(connection, kError.data(), kError.size(), MSG_NOSIGNAL);
+    close(connection);
+    respond_and_close(accept_request(restarting), "200 OK");
+  });
+  HttpClient client({.nodes = {restarting.address, redis.address},
+                     .timeout = Duration::seconds(60),
+                     .discovery = after_first_checks()});
+  const Result<HttpResponse> response = client.call({.target = "/v1/kv/a", .idempotent = true});
+  shutdown(restarting.socket, SHUT_RDWR);
+  nodes.join();
+  EXPECT_TRUE(response.ok()) << response.status().to_string();
+}
+
 TEST(http_client, a_call_stays_at_an_unready_node_while_no_other_node_is_ready) {
   const testing::LoopbackListener busy;
   const testing::LoopbackListener other;
@@ -51,7 +101,8 @@ TEST(http_client, a_call_stays_at_an_unready_node_while_no_other_node_is_ready) 
   });
   HttpClient client({.nodes = {busy.address, other.address},
                      .timeout = Duration::seconds(60),
-                     .attempt_timeout = Duration::seconds(60)});
+                     .attempt_timeout = Duration::seconds(60),
+                     .discovery = after_first_checks()});
   const Result<HttpResponse> response = client.call({.target = "/v1/kv/a", .idempotent = true});
   nodes.join();
   EXPECT_EQ(response.value().attempts, 1);
@@ -60,7 +111,9 @@ TEST(http_client, a_call_stays_at_an_unready_node_while_no_other_node_is_ready) 
 TEST(http_client, an_attempt_begins_no_health_check_that_would_outlast_it) {
   const testing::LoopbackListener silent;
   const testing::LoopbackListener other;
-  HttpClient client({.nodes = {silent.address, other.address}, .timeout = Duration::millis(900)});
+  HttpClient client({.nodes = {silent.address, other.address},
+                     .timeout = Duration::millis(900),
+                     .discovery = after_first_checks()});
   EXPECT_FALSE(client.call({.method = "POST", .target = "/v1/kv/a"}).ok());
   close(accept_request(silent));
   pollfd health_check = {silent.socket, POLLIN, 0};

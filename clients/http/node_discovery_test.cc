@@ -137,15 +137,46 @@ TEST(leader_tracker, calls_move_to_the_leader_and_never_to_a_silent_address) {
   EXPECT_EQ(client.call({.target = "/v1/runs", .idempotent = true}).value().node, given.address());
 }
 
+// A write without an idempotency key would have an unknown outcome at a silent node.
+TEST(avoided_nodes, the_first_call_is_not_sent_to_silent_addresses) {
+  const testing::LoopbackListener first;
+  const testing::LoopbackListener second;
+  FakeNode other;
+  other.serve("{}");
+  const Options options = {.nodes = {first.address, second.address, other.address()},
+                           .timeout = Duration::seconds(3'600)};
+  bool has_succeeded = false;  // on a stalled host, the check of `other` may time out too
+  for (int tries = 0; tries < 3 && !has_succeeded; ++tries) {
+    has_succeeded = HttpClient(options).call({.method = "PUT", .target = "/v1/kv/a"}).ok();
+  }
+  EXPECT_TRUE(has_succeeded);
+}
+
+TEST(avoided_nodes, a_single_address_is_not_checked) {
+  FakeNode balancer;
+  balancer.serve("{}");
+  EXPECT_TRUE(HttpClient({.nodes = {balancer.address()}}).call({.target = "/v1/kv/a"}).ok());
+  EXPECT_FALSE(balancer.heads().contains("/readyz"));
+}
+
+// Returns the options of a program whose first node has responded once, and is silent now.
+Options after_first_node_fell_silent(std::vector<std::string> nodes) {
+  const Options options = {.nodes = std::move(nodes),
+                           .timeout = Duration::seconds(3'600),
+                           .attempt_timeout = Duration::seconds(3'600),
+                           .discovery = std::make_shared<NodeDiscovery>()};
+  options.discovery->avoided_nodes.await_first_node(
+      {options.nodes.front()}, [](const std::string&, const std::stop_token&) { return true; },
+      std::chrono::hours(1));
+  return options;
+}
+
 // The timeouts are so long that only a health check can move the call.
 TEST(avoided_nodes, a_call_leaves_a_silent_node_and_all_clients_of_the_program_avoid_it) {
   const testing::LoopbackListener silent;
   FakeNode other;
   other.serve("{}");
-  const Options options = {.nodes = {silent.address, other.address()},
-                           .timeout = Duration::seconds(3'600),
-                           .attempt_timeout = Duration::seconds(3'600),
-                           .discovery = std::make_shared<NodeDiscovery>()};
+  const Options options = after_first_node_fell_silent({silent.address, other.address()});
   const HttpRequest read = {.target = "/v1/kv/a", .idempotent = true};
   EXPECT_EQ(HttpClient(options).call(read).value().node, other.address());
   EXPECT_EQ(HttpClient(options).call({.method = "PUT", .target = "/v1/kv/b"}).value().attempts, 1);
@@ -155,9 +186,7 @@ TEST(avoided_nodes, a_write_without_an_idempotency_key_is_not_repeated_after_a_s
   const testing::LoopbackListener silent;
   FakeNode other;
   other.serve("{}");
-  HttpClient client({.nodes = {silent.address, other.address()},
-                     .timeout = Duration::seconds(3'600),
-                     .attempt_timeout = Duration::seconds(3'600)});
+  HttpClient client(after_first_node_fell_silent({silent.address, other.address()}));
   EXPECT_EQ(client.call({.method = "PUT", .target = "/v1/kv/a"}).status().code(),
             Code::kUnknownOutcome);
   EXPECT_FALSE(other.heads().contains("/v1/kv/a"));

@@ -214,6 +214,7 @@ def test_a_client_does_not_fail_over_to_another_cluster(directory):
     with Cluster(f"{directory}/a", count=1) as ours, Cluster(f"{directory}/b", count=1) as other:
         mine, foreign = ours.start().nodes[1], other.start().nodes[1]
         assert mine.status()["cluster"] != foreign.status()["cluster"]
+        foreign.pause()  # the first node to respond decides the cluster
         client = quorate.Client([f"127.0.0.1:{node.http}" for node in (mine, foreign)], timeout=1)
         worker = subprocess.Popen(
             [
@@ -231,6 +232,7 @@ def test_a_client_does_not_fail_over_to_another_cluster(directory):
         try:
             ours.wait(lambda: "" if mine.client().get("/v1/workers").json()["workers"] else "none")
             ours.wait(lambda: tried(client))
+            foreign.resume()
             mine.kill()
             assert tried(client)
             # The worker connects, and is rejected.
