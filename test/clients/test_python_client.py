@@ -197,16 +197,19 @@ def test_both_clients_leave_a_paused_node_and_apply_their_writes_once(cluster):
 
     async def increment():
         async with quorate.aio.Client(nodes_of(cluster), **patient) as db:
+            await db.get("moved")
+            paused.pause()
+            is_paused.set()
             return await db.increment("moved")
 
     patient, paused = {"timeout": 300, "attempt_timeout": 300}, cluster.nodes[1]
+    is_paused = threading.Event()
     with ThreadPoolExecutor(2) as callers, quorate.Client(nodes_of(cluster), **patient) as db:
-        paused.pause()
+        db.get("moved")
         try:
-            calls = [
-                callers.submit(db.increment, "moved"),
-                callers.submit(asyncio.run, increment()),
-            ]
+            calls = [callers.submit(asyncio.run, increment())]
+            assert is_paused.wait(60)
+            calls.append(callers.submit(db.increment, "moved"))
             assert sorted(call.result(60) for call in calls) == [1, 2]
         finally:
             paused.resume()

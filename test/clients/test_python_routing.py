@@ -17,7 +17,8 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "clients/py
 
 import quorate
 import quorate.aio
-from quorate import _async_transport, _nodes, _transport
+from quorate import _async_transport, _calls, _health, _nodes, _transport
+from quorate._http import Response
 from quorate._keys import Keys
 from quorate._leaders import Home, Leaders, home_of
 from quorate._nodes import Node, Route
@@ -111,6 +112,55 @@ def test_other_addresses_are_used_only_with_discovery(shared, attempts, connect)
     for _ in range(5):
         use_all_services(db, finish)
     assert shared.nodes[3].http not in dict(attempts)
+
+
+def test_the_first_call_does_not_wait_for_silent_addresses(shared, connect, monkeypatch):
+    """No check times out, so a call that waited for one of them would never return."""
+    monkeypatch.setattr(_health, "CHECK_TIMEOUT", 3600)
+    for transport in (_transport.Transport, _async_transport.Transport):
+        monkeypatch.setattr(transport._probe, "__defaults__", (3600,))
+    with (
+        socket.create_server(("127.0.0.1", 0)) as first,
+        socket.create_server(("127.0.0.1", 0)) as second,
+    ):
+        silent = [f"127.0.0.1:{listener.getsockname()[1]}" for listener in (first, second)]
+        db, finish = connect([*silent, nodes_of(shared)[0]], attempt_timeout=120)
+        finish(db.put("first", "1"))
+
+
+def test_a_first_node_that_responds_within_its_head_start_is_the_only_one_checked():
+    first, _ = nodes = [Node("a", port) for port in (1, 2)]
+    route = Route(nodes)
+    checks = _health.FirstChecks(route, 10)
+    assert checks.next_step()[0] == [first]
+    checks.record(first, Response(200, b""))
+    assert not route.awaits_first_node and route.node == first
+    assert not Route([first]).awaits_first_node
+
+
+def test_a_call_fails_over_to_a_discovered_node(cluster, attempts, connect):
+    db, finish = connect(nodes_of(cluster)[:1], discover=True)
+
+    def reaches_another_node():
+        for name in ("a", "b", "c", "d"):
+            finish(db.queue(name).produce("1"))
+        return len(dict(attempts)) > 1
+
+    wait_until(reaches_another_node, 120)
+    cluster.nodes[1].kill()
+    finish(db.put("k", "1"))
+    assert finish(db.get("k")).text == "1"
+
+
+def test_a_rejected_certificate_ends_a_call_only_if_all_addresses_have_one():
+    settings = _calls.Settings(["a:1", "a:2"], {"timeout": 3600})
+    (restarting, untrusted), route = settings.nodes, Route(settings.nodes)
+    retry = _calls.Retry(_calls.Call("GET", "/", parse=bool), settings, route, None)
+    retry.failed(restarting, _calls.ConnectionLost(False, "refused"))
+    retry.failed(untrusted, _calls.CertificateRejected("wrong name"))
+    assert route.node == restarting
+    with pytest.raises(quorate.Unauthenticated, match="expired"):
+        retry.failed(restarting, _calls.CertificateRejected("expired"))
 
 
 def test_a_lock_session_goes_to_the_leader_of_its_domain(shared, attempts):

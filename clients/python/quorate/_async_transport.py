@@ -14,16 +14,15 @@ from . import _health
 from ._calls import (
     WATCH_READ_TIMEOUT,
     Call,
+    CertificateRejected,
     ConnectionLost,
     Lines,
     Retry,
     Settings,
     Watch,
     Watchdog,
-    is_success,
-    leave_untrusted_node,
 )
-from ._errors import Unauthenticated, Unavailable
+from ._errors import Unavailable
 from ._http import Reader, Response
 from ._nodes import Node, Route
 
@@ -167,6 +166,8 @@ class Transport:
                 self._idle.pop().close()
 
     async def _send[T](self, call: Call[T], retry: Retry) -> T:
+        if self._route.awaits_first_node:
+            await self._await_first_node(retry.spare_time())
         node = self._route.node_for(call.home)
         while True:
             try:
@@ -174,13 +175,8 @@ class Transport:
             except ConnectionLost as lost:
                 self._close_idle_connections_to(node)
                 pause = retry.failed(node, lost)
-            except Unauthenticated as error:
-                retry.rejected_certificate(node, error)
-                pause = 0
             else:
-                self._route.learn(node, response.header("quorate-cluster"))
-                if is_success(call, response):
-                    self._route.restore(node)
+                if retry.has_succeeded(node, response):
                     self._note_leader(call, response)
                     return call.parse(response)
                 pause = retry.failed(node, response)
@@ -191,7 +187,9 @@ class Transport:
     async def watch[T](self, watch: Watch[T]) -> AsyncGenerator[T]:
         """Yields the events of a watch until close(). If its connection breaks, it continues at
         the next node."""
-        watchdog, close_count = Watchdog(self._settings.timeout), self.close_count
+        watchdog, close_count = Watchdog(self._route, self._settings.timeout), self.close_count
+        if self._route.awaits_first_node:
+            await self._await_first_node(self._settings.timeout)
         while self.close_count == close_count:
             node = self._route.node
             try:
@@ -205,11 +203,7 @@ class Transport:
             except (ConnectionLost, Unavailable) as error:
                 if self.close_count != close_count:
                     return
-                watchdog.failed(error)
-                self._route.avoid(node)
-            except Unauthenticated as error:
-                if not leave_untrusted_node(self._route, node, error):
-                    raise
+                watchdog.failed(node, error)
             self._route.leave(node)
             self._check_avoided_nodes()
             await asyncio.sleep(0.05)
@@ -270,7 +264,7 @@ class Transport:
             _, connection = await asyncio.wait_for(making, timeout)
             return connection
         except ssl.SSLCertVerificationError as error:
-            raise Unauthenticated(f"{node}: {error}") from error
+            raise CertificateRejected(error) from error
         except (TimeoutError, OSError) as error:
             raise ConnectionLost(False, str(error) or "no connection in time") from error
 
@@ -336,8 +330,24 @@ class Transport:
         call.is_probe = True
         try:
             return await self._attempt(node, call, timeout)
-        except ConnectionLost, Unauthenticated:
+        except ConnectionLost:
             return None
+
+    async def _await_first_node(self, call_timeout: float) -> None:
+        checks = _health.FirstChecks(self._route, call_timeout)
+        results: asyncio.Queue[tuple[Node, Response | None]] = asyncio.Queue()
+
+        async def check(node: Node) -> None:
+            results.put_nowait((node, await self._probe(node, _health.check_of(self._route))))
+
+        while self._route.awaits_first_node:
+            nodes, seconds = checks.next_step()
+            for node in nodes:
+                self._start_in_background(check(node))
+            try:
+                checks.record(*await asyncio.wait_for(results.get(), seconds))
+            except TimeoutError:
+                checks.record_timeout()
 
     def _check_avoided_nodes(self) -> None:
         """The checks run in the background, so that a silent node delays no call."""

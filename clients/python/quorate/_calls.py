@@ -130,6 +130,29 @@ class ConnectionLost(Exception):
         self.sent, self.silent = sent, silent
 
 
+class CertificateRejected(ConnectionLost):
+    """The client does not trust the certificate at one address."""
+
+    def __init__(self, why: object) -> None:
+        super().__init__(False, why)
+
+
+class _UntrustedNodes:
+    """The addresses whose certificates one call or one watch has rejected."""
+
+    def __init__(self, route: Route) -> None:
+        self._route = route
+        self._nodes: set[Node] = set()
+
+    def is_final(self, node: Node, error: Exception) -> bool:
+        """Records a failure. Returns True if no configured address has a trusted certificate."""
+        if not isinstance(error, CertificateRejected):
+            self._nodes.discard(node)
+            return False
+        self._nodes.add(node)
+        return self._nodes.issuperset(self._route.configured)
+
+
 class Settings:
     """The validated options of a client."""
 
@@ -209,6 +232,7 @@ class Retry:
         "_pause",
         "_last_error",
         "_attempt_min",
+        "_untrusted",
     )
 
     def __init__(
@@ -221,6 +245,7 @@ class Retry:
         self._pause = _PAUSE_FIRST
         call.may_have_executed = False
         self._last_error: Error | None = None
+        self._untrusted: _UntrustedNodes | None = None  # most calls never need it
         if call.age:
             call.headers["Idempotency-Age"] = str(int(call.age * 1000))
 
@@ -238,6 +263,13 @@ class Retry:
     def spare_time(self) -> float:
         """Returns for how many seconds the next attempt may be delayed."""
         return self._deadline - self._attempt_min - time.monotonic()
+
+    def has_succeeded(self, node: Node, response: Response) -> bool:
+        """Records a response. If this returns False, the transport must call failed()."""
+        self._route.learn(node, response.header("quorate-cluster"))
+        if has_succeeded := is_success(self._call, response):
+            self._route.restore(node)
+        return has_succeeded
 
     def failed(self, node: Node, outcome: Response | ConnectionLost) -> float:
         last = (
@@ -258,11 +290,6 @@ class Retry:
             self._call.headers["Idempotency-Age"] = str(age)
         return pause
 
-    def rejected_certificate(self, node: Node, error: Unauthenticated) -> None:
-        """Raises the error, unless another node may have a certificate that the client trusts."""
-        if not leave_untrusted_node(self._route, node, error):
-            raise self.final_error(error) from None
-
     def final_error(self, error: Error) -> Error:
         """Returns the error to raise after an attempt that must not be retried."""
         if self._call.may_have_executed and isinstance(error, _BEFORE_DEDUPLICATION):
@@ -276,7 +303,12 @@ class Retry:
         )
         self._call.note_loss(lost)
         self._route.avoid(node)
-        if self._call.is_sent_once:
+        self._untrusted = self._untrusted or _UntrustedNodes(self._route)
+        if self._untrusted.is_final(node, lost):
+            raise self.final_error(Unauthenticated(f"{node}: {lost}")) from lost
+        if isinstance(lost, CertificateRejected):
+            self._last_error = last
+        elif self._call.is_sent_once:
             self._route.leave(node)
             raise UnknownOutcome(str(lost)) if self._call.may_have_executed else last from lost
         return last
@@ -298,15 +330,6 @@ class Retry:
             raise self.final_error(last)
         self._last_error = last
         return last
-
-
-def leave_untrusted_node(route: Route, node: Node, error: Unauthenticated) -> bool:
-    """Returns True if the error concerns only the certificate of `node`, and another is usable."""
-    if not isinstance(error.__cause__, ssl.SSLCertVerificationError):
-        return False
-    route.avoid(node)
-    route.leave(node)
-    return route.has_usable_alternative(node)
 
 
 def is_forgotten(error: Error) -> bool:
@@ -386,15 +409,20 @@ class Watch[T](Protocol):
 class Watchdog:
     """Limits how long a watch keeps reconnecting without hearing from any node."""
 
-    def __init__(self, timeout: float) -> None:
-        self._timeout = timeout
+    def __init__(self, route: Route, timeout: float) -> None:
+        self._route, self._timeout, self._untrusted = route, timeout, _UntrustedNodes(route)
         self._failing_since: float | None = None
 
     def reset(self) -> None:
-        self._failing_since = None
+        if self._failing_since is not None:
+            self._failing_since, self._untrusted = None, _UntrustedNodes(self._route)
 
-    def failed(self, error: Exception) -> None:
-        """Raises Unavailable if no node has responded within the timeout after a failure."""
+    def failed(self, node: Node, error: Exception) -> None:
+        """Raises Unavailable if no node has responded within the timeout after a failure, and
+        Unauthenticated if no node has a trusted certificate."""
+        self._route.avoid(node)
+        if self._untrusted.is_final(node, error):
+            raise Unauthenticated(f"{node}: {error}") from error
         if self._failing_since is None:
             self._failing_since = time.monotonic()
         if time.monotonic() - self._failing_since > self._timeout:

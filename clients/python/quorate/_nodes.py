@@ -67,19 +67,33 @@ class Route:
 
     A call goes to its leader once that node has identified itself at an address. All other calls,
     and all retries, go to `node`. The first thread to see a failure there moves all of them to the
-    next configured node; a race at worst skips one. A node that has not responded is avoided until
-    it does. Without `may_discover`, no response can direct a password to another address."""
+    next configured or discovered node; a race at worst skips one. A node that has not responded is
+    avoided until it does. Without `may_discover`, no response can direct a password to another
+    address."""
 
     def __init__(self, nodes: list[Node], may_discover: bool = False) -> None:
-        self._nodes, self._position = nodes, 0
+        self.configured = nodes
+        self._nodes, self._position = list(nodes), 0  # discovered nodes are appended
         self.node = nodes[0]
+        self.awaits_first_node = len(nodes) > 1  # see _health.FirstChecks
         self.cluster = "any"  # the cluster id sent with requests; other clusters reject them
         self._cluster_ids: dict[Node, str] = {}
         self._has_choice = may_discover or len(nodes) > 1
         self._leaders = Leaders()
         self._addresses: dict[str, Node] = {}  # by node id
-        self._misses, self._searched = 0, -math.inf
+        # Discovery must not wait, because it also finds the nodes to fail over to.
+        self._misses = _MISSES_BEFORE_SEARCH if may_discover else 0
+        self._searched = -math.inf
         self._avoided: dict[Node, float] = {}  # with the time of the next health check
+
+    def begin_at(self, node: Node) -> None:
+        """Ends the wait for the first node, unless another thread has already done so."""
+        if not self.awaits_first_node:
+            return
+        if node != self.node:
+            self.avoid(self.node)
+        self._position, self.node = self._nodes.index(node), node
+        self.awaits_first_node = False
 
     def node_for(self, home: Home | None) -> Node:
         """Returns the node for the first attempt of a call."""
@@ -105,6 +119,8 @@ class Route:
 
     def identify(self, node: Node, node_id: str) -> None:
         self._addresses[node_id] = node
+        if node not in self._nodes:
+            self._nodes.append(node)
 
     def _address_of(self, node_id: str | None) -> Node | None:
         node = self._addresses.get(node_id or "")
@@ -113,12 +129,11 @@ class Route:
     def learn(self, node: Node, cluster: str | None) -> None:
         """Pins the cluster id from the first response. If a majority of the nodes later report
         another id, that cluster has replaced the first one, for example after a restore."""
-        if not cluster or self._cluster_ids.get(node) == cluster or node not in self._nodes:
+        if not cluster or self._cluster_ids.get(node) == cluster or node not in self.configured:
             return
         self._cluster_ids[node] = cluster
-        if self.cluster == "any" or 2 * list(self._cluster_ids.values()).count(cluster) > len(
-            self._nodes
-        ):
+        agreeing = list(self._cluster_ids.values()).count(cluster)
+        if self.cluster == "any" or 2 * agreeing > len(self.configured):
             self.cluster = cluster
 
     def leave(self, node: Node) -> None:

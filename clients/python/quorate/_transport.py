@@ -3,6 +3,7 @@
 
 import contextlib
 import os
+import queue
 import selectors
 import socket
 import ssl
@@ -16,16 +17,15 @@ from . import _health
 from ._calls import (
     WATCH_READ_TIMEOUT,
     Call,
+    CertificateRejected,
     ConnectionLost,
     Lines,
     Retry,
     Settings,
     Watch,
     Watchdog,
-    is_success,
-    leave_untrusted_node,
 )
-from ._errors import Unauthenticated, Unavailable
+from ._errors import Unavailable
 from ._http import Reader, Response
 from ._nodes import Node, Route
 
@@ -90,6 +90,8 @@ class Transport:
     def send[T](self, call: Call[T], timeout: float | None = None) -> T:
         """Returns the result. Raises the server's error, Unavailable or UnknownOutcome."""
         retry = Retry(call, self._settings, self._route, timeout)
+        if self._route.awaits_first_node:
+            self._await_first_node(retry.spare_time())
         node = self._route.node_for(call.home)
         while True:
             try:
@@ -97,13 +99,8 @@ class Transport:
             except ConnectionLost as lost:
                 self._close_idle_connections_to(node)
                 pause = retry.failed(node, lost)
-            except Unauthenticated as error:
-                retry.rejected_certificate(node, error)
-                pause = 0
             else:
-                self._route.learn(node, response.header("quorate-cluster"))
-                if is_success(call, response):
-                    self._route.restore(node)
+                if retry.has_succeeded(node, response):
                     self._note_leader(call, response)
                     return call.parse(response)
                 pause = retry.failed(node, response)
@@ -114,7 +111,9 @@ class Transport:
     def watch[T](self, watch: Watch[T]) -> Generator[T]:
         """Yields the events of a watch until close(). If its connection breaks, it continues at
         the next node."""
-        watchdog, close_count = Watchdog(self._settings.timeout), self.close_count
+        watchdog, close_count = Watchdog(self._route, self._settings.timeout), self.close_count
+        if self._route.awaits_first_node:
+            self._await_first_node(self._settings.timeout)
         while self.close_count == close_count:
             node = self._route.node
             try:
@@ -125,11 +124,7 @@ class Transport:
             except (ConnectionLost, Unavailable) as error:
                 if self.close_count != close_count:
                     return
-                watchdog.failed(error)
-                self._route.avoid(node)
-            except Unauthenticated as error:
-                if not leave_untrusted_node(self._route, node, error):
-                    raise
+                watchdog.failed(node, error)
             self._route.leave(node)
             self._check_avoided_nodes()
             time.sleep(0.05)
@@ -211,7 +206,7 @@ class Transport:
                 connected = self._settings.tls.wrap_socket(connected, server_hostname=node.host)
         except ssl.SSLCertVerificationError as error:
             connected.close()
-            raise Unauthenticated(f"{node}: {error}") from error
+            raise CertificateRejected(error) from error
         except OSError as error:
             connected.close()
             raise ConnectionLost(False, error) from error
@@ -282,8 +277,24 @@ class Transport:
         call.is_probe = True
         try:
             return self._attempt(node, call, timeout)
-        except ConnectionLost, Unauthenticated:
+        except ConnectionLost:
             return None
+
+    def _await_first_node(self, call_timeout: float) -> None:
+        checks = _health.FirstChecks(self._route, call_timeout)
+        results: queue.SimpleQueue[tuple[Node, Response | None]] = queue.SimpleQueue()
+
+        def check(node: Node) -> None:
+            results.put((node, self._probe(node, _health.check_of(self._route))))
+
+        while self._route.awaits_first_node:
+            nodes, seconds = checks.next_step()
+            for node in nodes:
+                threading.Thread(target=check, args=(node,), daemon=True).start()
+            try:
+                checks.record(*results.get(timeout=seconds))
+            except queue.Empty:
+                checks.record_timeout()
 
     def _check_avoided_nodes(self) -> None:
         """The checks run in the background, so that a silent node delays no call."""
