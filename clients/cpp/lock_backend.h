@@ -3,6 +3,7 @@
 // LockSession is built on this interface.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -128,6 +129,10 @@ class LockBackend {
   [[nodiscard]] virtual Result<uint64_t> break_lock(const std::string& name,
                                                     const std::string& owner) = 0;
 
+  // True once two threads of the session have acquired at the same time. Until then, only another
+  // session of the owner can have replaced a wait.
+  std::atomic<bool> has_concurrent_acquires = false;
+
  protected:
   [[nodiscard]] virtual Status send_release(const ReleaseRequest& request) = 0;
   // The outcome of a lock request. If the cluster has forgotten the request's idempotency key,
@@ -226,7 +231,7 @@ class VerbLockBackend : public LockBackend {
         send(lock::GetWait{owner_ref()}, to_token, CallerKind::kReleaser);
     RETURN_IF_ERROR(token);
     // The holds of a shared owner prove nothing, because they include those of other sessions.
-    if (token->has_value() || may_share_owner_) {
+    if (token->has_value() || may_share_owner_ || !has_concurrent_acquires) {
       return token->value_or(0);
     }
     // The cluster keeps only the last wait of an owner, and another thread has begun a new one.

@@ -439,7 +439,11 @@ Result<uint64_t> internal::LockSessionState::acquire(locks::AcquireRequest reque
   while (!is_lost()) {
     request.wait = std::min(remaining, kWaitPerRequestMax);
     remaining = remaining - request.wait;
+    if (++running_acquires > 1) {
+      backend->has_concurrent_acquires = true;
+    }
     const Result<uint64_t> token = acquire_once(request);
+    --running_acquires;
     if (token.ok() && is_lost()) {
       break;  // the lease is no longer renewed, so the cluster releases the lock
     }

@@ -44,7 +44,9 @@ TEST(pending_releases, a_release_that_is_refused_as_overloaded_stays_pending) {
 // The wait with ticket 5 has been granted, and another thread now waits with ticket 6.
 class ReplacedWaitBackend final : public locks::VerbLockBackend<ReplacedWaitBackend> {
  public:
-  explicit ReplacedWaitBackend(bool join) : VerbLockBackend({.owner = "a", .join = join}) {}
+  explicit ReplacedWaitBackend(bool join) : VerbLockBackend({.owner = "a", .join = join}) {
+    has_concurrent_acquires = true;
+  }
 
   Result<uint64_t> acquire(locks::AcquireRequest&, const ShouldGiveUp&) override { return 0; }
   Result<locks::OwnerLocks> read_owner(const std::string& after, locks::CallerKind) override {
@@ -75,6 +77,12 @@ TEST(pending_releases, a_grant_is_found_although_another_thread_has_replaced_its
 
 TEST(pending_releases, the_hold_of_another_session_of_the_owner_does_not_count_as_a_grant) {
   EXPECT_EQ(ReplacedWaitBackend(true).cancel_acquire({.items = {{.name = "x"}}}).value(), 0u);
+}
+
+TEST(pending_releases, the_creator_of_an_owner_does_not_release_the_hold_of_a_joined_session) {
+  ReplacedWaitBackend creator(false);
+  creator.has_concurrent_acquires = false;
+  EXPECT_EQ(creator.cancel_acquire({.items = {{.name = "x"}}}).value(), 0u);
 }
 
 }  // namespace

@@ -178,6 +178,7 @@ struct internal::LockSessionState {
   std::unique_ptr<locks::LockBackend> backend;
   LockSessionOptions options;
   const bool has_explicit_owner;  // the caller chose the name, so it may be in use
+  std::atomic<int> running_acquires = 0;
   std::atomic<Clock::time_point> lease_valid_until = Clock::time_point();
   std::atomic<bool> lost = false;
   bool joined_existing_owner = false;  // the owner was created by another session (see `join`)

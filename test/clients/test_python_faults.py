@@ -5,6 +5,7 @@ the request. The faults are injected at the connection, and all other requests r
 import asyncio
 import json
 import types
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -101,6 +102,20 @@ def test_a_lock_is_released_if_the_retry_of_its_lost_acquire_is_refused(
     with pytest.raises(quorate.Error):
         db.lock("retried").acquire()
     wait_until(lambda: not list(observer.locks("retried")))
+
+
+def test_a_thread_sends_no_acquire_until_the_lost_one_of_another_thread_is_undone(
+    nodes, observer, faults
+):
+    """The cluster keeps only the last wait of an owner, so a new one could hide a grant."""
+    with quorate.LockSession(nodes, timeout=60, lease=3600) as session:
+        faults["first/acquire"] = [LOST, DENIED, *[refusal(503, "unavailable")] * 5]
+        with pytest.raises(quorate.Error):
+            session.acquire("first")
+        with ThreadPoolExecutor(1) as other:
+            second = other.submit(session.acquire, "second").result(60)
+        assert not list(observer.locks("first"))
+        second.release()
 
 
 @pytest.mark.parametrize("reason", ["overloaded", None])
