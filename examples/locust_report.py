@@ -83,7 +83,7 @@ def main(cluster, seconds):
         )
     failures = sum(row["num_failures"] for row in routes.values())
     print(
-        f"\n{failures} requests have failed. Only one that is under way during the crash can.\n"
+        f"\nFailed requests: {failures}. A request can fail only if it is in flight at the crash.\n"
         "The means include the pause for the election."
     )
 
