@@ -111,6 +111,20 @@ def test_commands_pipelined_after_blpop_are_refused_if_access_is_revoked_meanwhi
     assert replies.startswith(b"*-1\r\n") and replies.endswith(b"+OK\r\n")
 
 
+@pytest.mark.parametrize("grants", [None, ELSEWHERE], ids=["deleted", "restricted"])
+def test_exec_checks_the_keys_of_its_queued_commands_again(node, stack, grants):
+    root = redis.Redis(port=node.resp, password=ROOT)
+    root.set("key", "secret")
+    set_grants(node, WRITER)
+    link = send_resp(stack, node, "multi", "getdel key")
+    assert rest_of(link, b"+QUEUED\r\n") == b"+OK\r\n+QUEUED\r\n"
+    set_grants(node, grants)
+    time.sleep(A_FEW_SECONDS)
+    with contextlib.suppress(ConnectionError):
+        link.sendall(b"exec\r\nquit\r\n")
+    assert b"secret" not in rest_of(link) and root.get("key") == b"secret"
+
+
 def test_exec_checks_administrative_commands_again(node, stack):
     set_grants(node, ADMIN)
     link = send_resp(stack, node, "multi", "config resetstat")

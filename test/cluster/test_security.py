@@ -2,6 +2,7 @@
 """Access with missing, wrong and insufficient credentials, using Python's own TLS and HTTP."""
 
 import base64
+import contextlib
 import http.client
 import json
 import re
@@ -263,6 +264,24 @@ def test_both_client_ports_end_tls_with_close_notify(directory, certificates):
             ) as link:
                 link.sendall(request)
                 assert link.makefile("rb").read().startswith(reply)
+
+
+def test_killing_tls_clients_with_unread_requests_does_not_crash_a_node(directory, certificates):
+    """CVE-2026-56684 and CVE-2026-23479 free a client that has pending data, or is being woken."""
+    with Cluster(directory, count=1, settings={"tls.directory": str(certificates[0])}) as cluster:
+        node, context = cluster.nodes[1], trusting(certificates[0])
+        node.start()
+        wait_until(lambda: ask(node, "GET", "/readyz", context=context)[0] == 200)
+        killer = redis.Redis(port=node.resp, ssl=True, ssl_ca_certs=certificates[0] / "ca.pem")
+        with contextlib.ExitStack() as stack:
+            for _ in range(10):
+                plain = socket.create_connection(("127.0.0.1", node.resp), 60)
+                link = context.wrap_socket(plain, server_hostname="localhost")
+                stack.enter_context(link).sendall(b"BLPOP jobs 0\r\n" + b"PING\r\n" * 5_000)
+            wait_until(lambda: killer.info("clients")["blocked_clients"] == 10)
+            batch = killer.pipeline(transaction=False).rpush("jobs", *range(5))
+            assert batch.client_kill_filter(_type="normal").execute() == [5, 10]
+            wait_until(lambda: killer.info("clients")["blocked_clients"] == 0)
 
 
 def test_a_page_of_another_site_cannot_load_a_value_as_a_script(directory):
@@ -553,6 +572,33 @@ def test_revoking_a_users_rights_affects_its_open_connections(directory, root_to
         assert waiting.readline().startswith(b"-NOPERM")
         assert admin.llen("app/jobs") == 1
         tracking.read()  # returns once the node has closed the connection
+
+
+def test_an_argument_that_resembles_an_option_does_not_hide_a_key(directory, root_token):
+    """Until August 2026, Redis checked the permissions of other keys than these commands used."""
+    settings = {"access.control": True, "access.root_token_file": str(root_token)}
+    with Cluster(directory, count=1, settings={**settings, "cluster.partitions": 1}) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        wait_until(lambda: ask(node, "GET", "/readyz")[0] == 200)
+        root = redis.Redis(port=node.resp, password=ROOT)
+        root.geoadd("mine", (1, 1, "here"))
+        root.xadd("theirs", {"field": "secret"})
+        for group in "mine", "streams":
+            root.xgroup_create("theirs", group, 0)
+        grants = ["--grant", "writer:kv:mine", "--grant", "writer:kv:limit"]
+        client = redis.Redis(port=node.resp, password=token_of(node, "ada", *grants))
+        for line in (
+            "georadius mine 1 1 9 km store mine2 store theirs",
+            "georadius mine 1 1 9 km store mine2 storedist theirs",
+            "georadiusbymember mine here 9 km storedist mine2 storedist theirs",
+            "sort mine alpha store limit store theirs",
+            "xreadgroup group streams mine streams theirs >",
+            "xreadgroup count 1 group mine streams streams theirs >",
+        ):
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                client.execute_command(*line.split())
+        assert client.zcard("mine") == 1 and root.type("theirs") == b"stream"
 
 
 def test_a_grant_may_name_any_service(directory, root_token):

@@ -28,6 +28,7 @@ from redis_attacks import (
     expand,
     longest_block,
 )
+from redis_link import Link
 from redis_random import Connection, encoded
 from usage import loop_seconds, most_resident, resident
 
@@ -237,6 +238,45 @@ def test_extreme_numeric_arguments_do_not_crash_a_node(single):
             assert node.running, words
         assert probe.ask("SET after 1") == "+OK"
     print(f"\n{len(requests)} requests")
+
+
+# ---- the security advisories of Redis and Valkey -------------------------------------------------
+
+FORGED = '"x\\r\\n+FORGED"'
+REFUSED_REQUESTS = [
+    # CVE-2026-125946: twice this count wraps around to the number of the remaining arguments.
+    *(
+        f"{command} fields {count - 2**63} {arguments}"
+        for command in ("hsetex h", "hgetex h", "hgetdel h", "hexpire h 9")
+        for count, arguments in enumerate(("", "f v", "f v g w"))
+    ),
+    # CVE-2025-67733: a line break in the error of a script would begin a second reply.
+    f'eval "error(ARGV[1])" 0 {FORGED}',
+    f'eval "error({{err = ARGV[1]}})" 0 {FORGED}',
+    f'eval "error(redis.error_reply(ARGV[1]))" 0 {FORGED}',
+    f'eval "return redis.call(ARGV[1])" 0 {FORGED}',
+    # CVE-2026-125947, CVE-2026-125939 and CVE-2026-25243 need commands that do not exist here.
+    "eval \"return redis.call('cluster', 'replicate', 'no', 'one')\" 0",
+    "script debug sync",
+    "restore h 0 payload",
+]
+
+
+def test_each_request_of_an_advisory_gets_one_error_and_changes_nothing(single):
+    with contextlib.closing(Link(single.start().running()[0])) as link:
+        for request in REFUSED_REQUESTS:
+            link.send(request, "dbsize")
+            assert link.read().startswith("-") and link.read() == 0, request
+
+
+def test_a_length_that_overflows_32_bits_is_refused_before_its_bytes_arrive(single):
+    """GHSA-f4q9-j22m-xqq9 and CVE-2026-125941 need an argument of more than 4 GiB."""
+    node = single.start().running()[0]
+    for words in [b"publish", b"channel"], [b"function", b"restore"]:
+        with contextlib.closing(Link(node)) as link:
+            start = encoded([[*words, b"x"]]).removesuffix(b"$1\r\nx\r\n")
+            link.socket.sendall(start + b"$%d\r\nx\r\n" % (2**32 + 1))
+            assert link.read().startswith("-ERR Protocol error"), words
 
 
 # ---- small requests that meet the large state of earlier requests --------------------------------

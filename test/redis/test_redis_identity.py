@@ -136,6 +136,15 @@ def test_a_sentinel_receives_no_messages_of_applications(shared):
     assert watcher.ask("ping") == ["pong", ""]
 
 
+def test_a_client_cannot_tell_a_sentinel_about_another_master(shared):
+    """CVE-2026-125944 and CVE-2026-125945 begin with a forged hello message."""
+    link = Link(None, port=shared.nodes[1].sentinel)
+    hello = f"192.0.2.1,26379,{'f' * 40},99,shop,192.0.2.1,6379,99"
+    for request in f"publish __sentinel__:hello {hello}", "sentinel monitor shop 192.0.2.1 6379 1":
+        assert link.ask(request).startswith("-"), request
+    assert link.ask("sentinel get-master-addr-by-name shop")[0] == "127.0.0.1"
+
+
 def test_each_page_of_a_scan_may_come_from_another_node(shared):
     links = [Link(node, "select 9") for node in shared.nodes.values()]
     keys = {f"key{number}" for number in range(100)}
