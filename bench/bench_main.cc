@@ -33,7 +33,7 @@ constexpr DeveloperBenchmark kDeveloperBenchmarks[] = {
       "messages over HTTP and RESP: rates, latencies, losses, memory,\n"
       "failover; vs. RabbitMQ and NATS JetStream, if installed"},
      run_queue},
-    {{"services", "", "locks, queues and the cache over HTTP at 1 to 9 nodes; 10 minutes"},
+    {{"services", "", "locks, queues and the cache over HTTP at 1 and 3 nodes; 5 minutes"},
      run_services},
     {{"redundancy", "", "the task service on clusters of 1 to 5 nodes; 5 minutes"}, run_redundancy},
     {{"regions", "", "nodes that are 2 to 300 ms apart; 10 minutes"}, run_regions},

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench services: measures locks, queues and the cache over HTTP, on 1 to 9 nodes. The workloads
+// bench services: measures locks, queues and the cache over HTTP, on 1 and 3 nodes. The workloads
 // are those published for the synchronization system with the MESI cache
 // (docs/reports/originals.md). Clients connect to any node, as they would behind a load balancer.
 //
@@ -8,10 +8,7 @@
 // number of clients.
 #include <algorithm>
 #include <cmath>
-#include <list>
-#include <map>
 #include <string>
-#include <unordered_map>
 #include <vector>
 
 #include "bench/common/benches.h"
@@ -32,58 +29,6 @@ struct OfferedRates {
 constexpr OfferedRates kSingleNodeRates = {2'500, 4'000, 15'000};
 constexpr OfferedRates kThreeNodeRates = {1'200, 6'500, 8'000};
 constexpr double kRateDuringFailure = 4'200;
-
-// An LRU cache whose fills and invalidations take no time, as a baseline for hit rates.
-class IdealLru {
- public:
-  // Returns true on a hit.
-  bool read(size_t key) {
-    const bool is_hit = positions_.contains(key);
-    invalidate(key);
-    positions_[key] = order_.insert(order_.end(), key);
-    if (order_.size() > kCacheCapacity) {
-      invalidate(order_.front());
-    }
-    return is_hit;
-  }
-  void invalidate(size_t key) {
-    if (const auto position = positions_.extract(key)) {
-      order_.erase(position.mapped());
-    }
-  }
-
- private:
-  std::list<size_t> order_;  // the least recently read key comes first
-  std::unordered_map<size_t, std::list<size_t>::iterator> positions_;
-};
-
-// Replays the requests of the cache load on two ideal caches for each follower. A write removes its
-// key from the first, and updates the second in place.
-class IdealCaches {
- public:
-  struct Counts {
-    double reads = 0;
-    double invalidating_hits = 0;
-    double updating_hits = 0;
-  };
-
-  void read(uint16_t follower, size_t key) {
-    ++counts.reads;
-    counts.invalidating_hits += invalidating_[follower].read(key) ? 1 : 0;
-    counts.updating_hits += updating_[follower].read(key) ? 1 : 0;
-  }
-  void write(size_t key) {
-    for (auto& [follower, cache] : invalidating_) {
-      cache.invalidate(key);
-    }
-  }
-
-  Counts counts;
-
- private:
-  std::map<uint16_t, IdealLru> invalidating_;
-  std::map<uint16_t, IdealLru> updating_;
-};
 
 class ServicesBench {
  public:
@@ -106,12 +51,12 @@ class ServicesBench {
 
   void run() {
     const size_t nodes = ports_.size();
-    if (nodes <= 3 && wants("stage")) {
+    if (wants("stage")) {
       measure_stages();
     }
     measure_services(nodes == 1 ? kSingleNodeRates : kThreeNodeRates);
     if (nodes == 3 && wants("hits")) {
-      measure_hits();
+      measure_hit_rate();
     }
     if (nodes == 3 && wants("failure")) {
       measure_failure();
@@ -145,7 +90,7 @@ class ServicesBench {
     if (wants("saturated")) {
       measure("saturated_" + name, description, [&] { return (this->*load)(0); });
     }
-    if (ports_.size() <= 3 && wants("paced")) {
+    if (wants("paced")) {
       measure("paced_" + name, description, [&] { return (this->*load)(offered_rate); });
     }
   }
@@ -300,39 +245,16 @@ class ServicesBench {
     return region.erase(begin, region.find('}', begin) - begin);
   }
 
-  void measure_hits() {
-    const uint16_t leader = QuorateStore::http_port_of(store_.leader());
-    cache_load_.on_request = [this, leader](size_t client, size_t key, bool is_read) {
-      const uint16_t port = ports_[client % ports_.size()];
-      if (!is_read) {
-        ideal_caches_.write(key);
-      } else if (port != leader) {
-        ideal_caches_.read(port, key);
-      }
-    };
-    for (const int skew : {0, 50, 80, 99, 120, 140, 160}) {
-      if (!arguments_.smoke_test || skew == 99) {
-        cache_load_.set_skews(skew / 100.0, skew / 100.0);
-        measure_hit_rate("hits_mixed_" + std::to_string(skew), kCacheReadsPercent);
-        measure_hit_rate("hits_reads_" + std::to_string(skew), 100);
-      }
-    }
-    // The original does not name its key distribution. Its hit rate needs popular reads, and with
-    // only one invalidation for 20 writes, its writes cannot have gone to the same keys.
+  // Measures the hit rate of the followers. The original does not name its key distribution. Its
+  // hit rate needs popular reads, and with only one invalidation for 20 writes, its writes cannot
+  // have gone to the same keys.
+  void measure_hit_rate() {
     cache_load_.set_skews(1.25, 0);
-    measure_hit_rate("hits_implied_125", kCacheReadsPercent);
-    cache_load_.on_request = nullptr;
-  }
-
-  // Measures the cache hit rate on followers. "counted" relates the sum of their hits and misses
-  // to the reads that were sent to them.
-  void measure_hit_rate(const std::string& name, uint64_t reads_percent) {
     const uint64_t requests = arguments_.by_mode(200'000, 15'000, 200);
     const LoadPlan plan = loopback_plan(ports_, 0).for_operations(requests);
-    (void)cache_load_.run(plan, reads_percent);  // warms up the caches
-    ideal_caches_.counts = {};
+    (void)cache_load_.run(plan, kCacheReadsPercent);  // warms up the caches
     const std::string before = store_.http_get("/v1/caches/default");
-    (void)cache_load_.run(plan, reads_percent);
+    (void)cache_load_.run(plan, kCacheReadsPercent);
     const std::string after = store_.http_get("/v1/caches/default");
     const auto counter_delta = [&](const char* field) {
       return sum_json_field(after, field) - sum_json_field(before, field);
@@ -341,26 +263,18 @@ class ServicesBench {
       return sum_json_field(without_leader(after), field) -
              sum_json_field(without_leader(before), field);
     };
-    const double percent_per_read = 100 / std::max(ideal_caches_.counts.reads, 1.0);
-    std::vector<NamedValue> values = {
-        {"share", followers_delta("hits") * percent_per_read, "%"},
-        {"ideal_updating", ideal_caches_.counts.updating_hits * percent_per_read, "%"},
-        {"ideal_invalidating", ideal_caches_.counts.invalidating_hits * percent_per_read, "%"},
-        {"counted", (followers_delta("hits") + followers_delta("misses")) * percent_per_read, "%"}};
-    if (name == "hits_implied_125") {
-      for (const char* field : {"messages", "invalidations"}) {
-        values.push_back(
-            {field, 100 * counter_delta(field) / static_cast<double>(requests), "per 100"});
-      }
-      for (const char* state : {"modified", "exclusive", "shared", "invalid"}) {
-        values.push_back(
-            {state,
-             100 * sum_json_field(after, state) / std::max(sum_json_field(after, "entries"), 1.0),
-             "%"});
-      }
+    const double reads = std::max(followers_delta("hits") + followers_delta("misses"), 1.0);
+    std::vector<NamedValue> values = {{"share", 100 * followers_delta("hits") / reads, "%"}};
+    for (const char* field : {"messages", "invalidations"}) {
+      values.push_back(
+          {field, 100 * counter_delta(field) / static_cast<double>(requests), "per 100"});
     }
-    report_.add_values(id_prefix_ + name,
-                       "LRU with 1,000 of 10,000 keys; the number in the ID is the Zipf skew x 100",
+    const double entries = std::max(sum_json_field(after, "entries"), 1.0);
+    for (const char* state : {"modified", "exclusive", "shared", "invalid"}) {
+      values.push_back({state, 100 * sum_json_field(after, state) / entries, "%"});
+    }
+    report_.add_values(id_prefix_ + "hits_implied_125",
+                       "LRU with 1,000 of 10,000 keys; reads by Zipf 1.25, and uniform writes",
                        values, verify_written_keys());
   }
 
@@ -408,7 +322,6 @@ class ServicesBench {
   QuorateStore store_;
   std::vector<uint16_t> ports_;  // the HTTP ports of the running nodes
   KeyLoad cache_load_{{}};
-  IdealCaches ideal_caches_;
   uint32_t runs_ = 0;
 };
 
@@ -419,7 +332,7 @@ int run_services(const Arguments& arguments) {
                    "locks, queues and the cache; all nodes and the load share this machine",
                    [&](Report& report, const std::string& directory) {
                      report.print_header();
-                     for (const uint32_t nodes : {1U, 3U, 5U, 7U, 9U}) {
+                     for (const uint32_t nodes : {1U, 3U}) {
                        if (arguments.wants("nodes" + std::to_string(nodes)) &&
                            (!arguments.smoke_test || nodes == 3)) {
                          ServicesBench(report, arguments, directory, nodes).run();

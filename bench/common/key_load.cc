@@ -58,7 +58,7 @@ LoadStats KeyLoad::run(const LoadPlan& plan, uint64_t reads_percent) {
                     2 * options_.partitions);
   pacer_ = {plan.per_second};
   for (size_t number = 0; number < options_.clients; ++number) {
-    driver.spawn(run_client(driver, driver.add_client(number), number, reads_percent));
+    driver.spawn(run_client(driver, driver.add_client(number), reads_percent));
   }
   return driver.run();
 }
@@ -78,14 +78,10 @@ LoadStats KeyLoad::read_back(const LoadPlan& plan) {
   return driver.run();
 }
 
-Async<> KeyLoad::run_client(LoadDriver& driver, LoadClient& client, size_t number,
-                            uint64_t reads_percent) {
+Async<> KeyLoad::run_client(LoadDriver& driver, LoadClient& client, uint64_t reads_percent) {
   while (const std::optional<Time::time_point> due = co_await driver.next_turn(pacer_)) {
     const bool is_read = prng_.bernoulli(reads_percent, 100);
     const size_t key = (is_read ? read_keys_ : written_keys_).sample(prng_);
-    if (on_request) {
-      on_request(number, key, is_read);
-    }
     if (is_read) {
       co_await read(driver, client, key);
     } else {

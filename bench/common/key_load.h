@@ -9,7 +9,6 @@
 #pragma once
 
 #include <cstdint>
-#include <functional>
 #include <string>
 #include <vector>
 
@@ -52,15 +51,13 @@ class KeyLoad {
   // Reads back every key that was written. The first operation of the result counts them.
   [[nodiscard]] LoadStats read_back(const LoadPlan& plan);
 
-  std::function<void(size_t client, size_t key, bool is_read)> on_request;  // optional
-
  private:
   struct Write {
     uint64_t number;
     uint64_t acknowledged_at;  // by `clock_`; UINT64_MAX until then
   };
 
-  Async<> run_client(LoadDriver& driver, LoadClient& client, size_t number, uint64_t reads_percent);
+  Async<> run_client(LoadDriver& driver, LoadClient& client, uint64_t reads_percent);
   Async<> read_remaining(LoadDriver& driver, LoadClient& client, std::vector<size_t>& keys);
   Async<> read(LoadDriver& driver, LoadClient& client, size_t key);
   Async<> write(LoadClient& client, size_t key);

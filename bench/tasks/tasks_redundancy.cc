@@ -38,14 +38,6 @@ std::string task_json(uint64_t number) {
 
 std::string run_name_of(uint64_t task) { return "bench-" + std::to_string(task / kTasksPerRun); }
 
-std::string list_path() { return "/v1/runs/" + run_name_of(0) + "/tasks?limit=1"; }
-
-std::string registration_request(uint64_t number, const std::string& capabilities) {
-  return http_request("POST", "/api/workers/register",
-                      R"({"worker_id":"w)" + std::to_string(number % kClientCount) +
-                          R"(","capabilities":[)" + capabilities + "]}");
-}
-
 WorkloadEvidence verify_workers(const QuorateStore& store) {
   uint64_t found = 0;
   const std::string workers = store.http_get("/v1/workers");
@@ -68,7 +60,6 @@ class RedundancyBench {
         {"memory", &RedundancyBench::measure_memory},
         {"operations", &RedundancyBench::measure_operations},
         {"usage", &RedundancyBench::measure_usage},
-        {"pool", &RedundancyBench::measure_connections},
         {"clients", &RedundancyBench::measure_clients},
         {"batch", &RedundancyBench::measure_batches},
         {"failover", &RedundancyBench::measure_failovers},
@@ -94,13 +85,6 @@ class RedundancyBench {
   struct ThroughputResult {
     double per_second = 0;
     double median_millis = 0;
-    double per_cpu_second = 0;  // operations per CPU second, over all nodes
-
-    [[nodiscard]] std::vector<NamedValue> values() const {
-      return {{"rate", per_second, "/s"},
-              {"p50", median_millis, "ms"},
-              {"per_cpu", per_cpu_second, "/cpu-s"}};
-    }
   };
 
   [[nodiscard]] uint16_t leader() const {
@@ -149,16 +133,13 @@ class RedundancyBench {
     std::vector<double> rates;
     std::vector<double> latencies;
     const uint16_t port = leader();
-    const double cpu_before = store_->cpu_seconds();
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
       HttpLoadGenerator generator(clients, make_request);
       const LoadRunResult result = run_closed_loop({port}, clients, {operations}, generator);
       rates.push_back(result.per_second());
       latencies.push_back(quantile_millis(result.latency, 500'000));
     }
-    return {
-        median(rates), median(latencies),
-        static_cast<double>(operations * arguments_.runs) / (store_->cpu_seconds() - cpu_before)};
+    return {median(rates), median(latencies)};
   }
 
   // ---- operations of 50 clients -----------------------------------------------------------------
@@ -245,14 +226,6 @@ class RedundancyBench {
       add(std::to_string(size), str_format("one client submits batches of {} tasks", size),
           {{"rate", result.per_second * static_cast<double>(size), "/s"},
            {"p50", result.median_millis, "ms"}});
-    }
-  }
-
-  void measure_connections() {
-    const std::string request = http_request("GET", list_path());
-    for (const uint32_t size : {10U, 50U, 100U}) {
-      add(std::to_string(size), str_format("queries on {} persistent connections", size),
-          run_load(size, [&request](size_t) { return request; }).values());
     }
   }
 
@@ -383,38 +356,6 @@ class RedundancyBench {
   std::map<std::string, uint64_t> tasks_by_run_;  // the number of tasks submitted to each run
 };
 
-// Measures one node that takes a snapshot after each `mebibytes` of log. The same workers register
-// again and again, with about 200 bytes each time, so the log grows while the state does not.
-void measure_compaction(Report& report, const Arguments& arguments, const std::string& directory,
-                        int mebibytes) {
-  const std::string size = std::to_string(mebibytes);
-  const std::string id = "compaction_1_" + size;
-  if (!arguments.wants(id + "_")) {
-    return;
-  }
-  const QuorateStore store(arguments, directory + "/" + id, 1,
-                           {"--storage-snapshot-log-bytes", size + "MiB"});
-  const uint16_t port = store.leader();
-  std::string capabilities = R"("cuda")";
-  for (char letter = 'a'; letter < 'i'; ++letter) {
-    capabilities += ",\"" + std::string(20, letter) + "\"";
-  }
-  HttpLoadGenerator clients(
-      kClientCount, [&](size_t client) { return registration_request(client, capabilities); });
-  const uint64_t requests = arguments.by_mode(1'000'000U, 110'000, kClientCount);
-  const double cpu_before = store.cpu_seconds();
-  run_closed_loop(store.http_ports(), kClientCount, {requests}, clients);
-  const std::vector<NamedValue> values = {
-      {"cpu", (store.cpu_seconds() - cpu_before) * 1e6 / static_cast<double>(requests), "us"},
-      {"memory", store.resident_mb(), "MB"},
-      {"snapshots",
-       store.metric(port, "quorate_node_snapshots_taken_total") * 1e5 /
-           static_cast<double>(requests),
-       "per 100k"}};
-  report.add_values(id, str_format("a snapshot after {} MiB of log", size), values,
-                    verify_workers(store));
-}
-
 }  // namespace
 
 int run_redundancy(const Arguments& arguments) {
@@ -424,11 +365,6 @@ int run_redundancy(const Arguments& arguments) {
                      report.print_header();
                      for (const uint32_t nodes : arguments.cluster_sizes) {
                        RedundancyBench(report, arguments, nodes).run(directory);
-                     }
-                     for (const int mebibytes : {1, 2, 10, 1'024}) {
-                       if (!arguments.smoke_test || mebibytes == 1) {
-                         measure_compaction(report, arguments, directory, mebibytes);
-                       }
                      }
                    });
 }

@@ -123,10 +123,10 @@ def test_the_numbers_in_the_readme_match_the_recorded_results():
 
 
 def test_a_filtered_benchmark_reports_one_table_and_the_background_load(directory):
-    done = run_smallest(directory, "redundancy", "--cluster-sizes", "1", "--only", "pool")
+    done = run_smallest(directory, "redundancy", "--cluster-sizes", "1", "--only", "batch")
     assert done.returncode == 0, done.stdout + done.stderr
     report = json.loads(pathlib.Path(directory, "redundancy.json").read_text())
-    assert {(row["id"][:6], row["ok"]) for row in report["rows"]} == {("pool_1", None)}
+    assert {(row["id"][:7], row["ok"]) for row in report["rows"]} == {("batch_1", None)}
     assert float(report["machine"]["other_load_percent"]) >= 0
 
 
