@@ -1,17 +1,15 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Repeats the comparisons of the README. Then it writes
-bench/results.json, the figures in the README and in docs/reports/performance.md, and a plot.
-Commit all four. The machine should be idle.
+"""Repeats the comparisons with Valkey, etcd, Flink and Redis. Then it writes bench/results.json,
+the figures in the README and in docs/reports/performance.md, and a plot. Commit all four. The host
+should be idle.
 """
 
 import argparse
-import datetime
 import json
 import math
 import os
 import pathlib
-import platform
 import re
 import statistics
 import subprocess
@@ -21,10 +19,10 @@ import textwrap
 import time
 
 import peers
+import recording
+from recording import BINARY, ROOT, distinct, host_of
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
-BINARY = os.environ.get("QUORATE_BINARY") or ROOT / "build/release/quorate"
-RESULTS, README = ROOT / "bench/results.json", ROOT / "README.md"
+RESULTS, README = recording.COMPARISONS, ROOT / "README.md"
 PAGE = ROOT / "docs/reports/performance.md"
 PLOT = ROOT / "docs/images/comparisons.svg"
 TABLE = re.compile(r"(?<=<!-- \./dev bench results writes this -->\n).*?(?=<!-- end -->)", re.S)
@@ -40,11 +38,11 @@ VALKEY_ROWS = {
     "zadd_pipelined": "ZADD in pipelines of 16",
     "eval": "a rate limiter in Lua",
     "set_one_client": "SET, one client",
+    "set_cloud_disk": "SET, 50 clients, on an emulated cloud disk that adds 2 ms to each sync",
     "set_everysec": "SET, 50 clients, Valkey syncing once a second",
 }
-# The README always shows these rows. Of those with 50 clients and equal syncs, it adds the best and
-# the worst.
-COMMON_ROWS, OTHER_SETUPS = ("set", "get"), ("set_one_client", "set_everysec")
+# The README shows these rows, and the worst of all.
+README_ROWS = ("set", "get", "set_cloud_disk")
 MEMORY_ROWS = [
     "string of 200 B",
     "list of 10 numbers",
@@ -62,20 +60,20 @@ STREAMS = "SQL over Kafka (Nexmark q5), events per CPU second", "Apache Flink {f
 def json_of(*command, codes=(0,)):
     with tempfile.NamedTemporaryFile() as file:
         if subprocess.run([*command, "--json", file.name], check=False).returncode not in codes:
-            sys.exit("bench results: a bench has failed, so nothing is written")
+            raise RuntimeError(f"this benchmark has failed: {command}")
         return json.load(file)
 
 
 def report_of(*command):
     report = json_of(*command)
     if skipped := [row["id"] for row in report["rows"] if row["value"] is None]:
-        sys.exit(f"bench results: these rows were skipped: {skipped}")
+        raise RuntimeError(f"these rows were skipped: {skipped}")
     return report
 
 
 def use_peer(name):
     if (folder := peers.fetch(name)) is None:
-        sys.exit(f"bench results: {name} must have the version in bench/peers.py")
+        raise RuntimeError(f"{name} must have the version in bench/peers.py")
     os.environ["PATH"] = f"{folder}{os.pathsep}{os.environ['PATH']}"
 
 
@@ -134,23 +132,15 @@ def measure_etcd(options, size):
     ]
 
 
-def measure_memory(options, size):
+def measure_memory(_options, size):
     use_peer("redis")
-    # The exit code 1 means that a row has missed its target. It is published all the same.
-    runs = [
-        json_of(
-            sys.executable, ROOT / "bench/kv/memory.py", *size, "--only", *MEMORY_ROWS, codes=(0, 1)
-        )
-        for _ in range(options.runs)
-    ]
+    # Memory hardly varies, so one run suffices. The exit code 1 means that a row has missed its
+    # target. It is published all the same.
+    figures = json_of(
+        sys.executable, ROOT / "bench/kv/memory.py", *size, "--only", *MEMORY_ROWS, codes=(0, 1)
+    )
     return [
-        {
-            "what": row,
-            **{
-                name: round(statistics.median(run[row][name] for run in runs))
-                for name in ("bytes", "peer_bytes")
-            },
-        }
+        {"what": row, **{name: round(figures[row][name]) for name in ("bytes", "peer_bytes")}}
         for row in MEMORY_ROWS
     ]
 
@@ -170,7 +160,7 @@ def measure_streams(options, size):
         for name in ("kafka_q5", "flink_q5")
     )
     if not len(ours) == len(theirs) == options.runs:
-        sys.exit("bench results: Kafka or Flink is missing; see --only")
+        raise RuntimeError("Kafka or Flink is missing")
     runs = [
         {
             "per_second": round(one),
@@ -191,29 +181,21 @@ PARTS = {
 }
 
 
-def describe_run(quick):
-    commit = subprocess.check_output(["git", "-C", ROOT, "rev-parse", "--short", "HEAD"], text=True)
-    processor = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
-    machine = f"{os.cpu_count()} cores of {processor[1] if processor else platform.machine()}"
-    return {
-        "date": str(datetime.date.today()),
-        "commit": commit.strip(),
-        "machine": machine,
-        "size": "quick" if quick else "full",
-        "build": "optimized" if pathlib.Path(BINARY).parent.name == "optimized" else "default",
-    }
+def measure_part(name, options):
+    busy = busy_percent()
+    conditions = recording.Conditions(options.dir, options.quick)
+    rows = PARTS[name](options, ["--quick"] * options.quick)
+    conditions.calibrate()
+    return {**conditions.describe(), "busy_percent_before": busy, "rows": rows}
 
 
 def measure(options):
-    """Returns the results, in which the parts that were not chosen keep their earlier figures."""
-    results = json.loads(RESULTS.read_text()) if RESULTS.exists() else {}
-    for name in options.only or PARTS:
-        results[name] = {
-            **describe_run(options.quick),
-            "busy_percent_before": busy_percent(),
-            "rows": PARTS[name](options, ["--quick"] * options.quick),
-        }
-    return {name: results[name] for name in PARTS if name in results}
+    options.dir.mkdir(parents=True, exist_ok=True)
+    parts = recording.Recording(RESULTS, options.dir / "results.json", PARTS)
+    chosen = parts.unfinished(options.only) if options.resume else options.only
+    if failed := parts.measure(chosen, lambda name: measure_part(name, options)):
+        sys.exit(f"bench results: FAILED: {', '.join(failed)}; add --resume to repeat them")
+    parts.store()
 
 
 # ---- the table and the plot ---------------------------------------------------------------------
@@ -252,16 +234,15 @@ def table_of(results):
             f"| {row['what']} | {row['peer']} | **{median(ratios(row))}** | {rate} | "
             f"{ours} µs | {theirs} µs |"
         )
-    machines = " and ".join(sorted({part["machine"] for part in results.values()}))
-    builds = " and the ".join(sorted({part["build"] for part in results.values()}))
-    commits = " and ".join(sorted({part["commit"] for part in results.values()}))
+    parts = results.values()
     lines += [
         "",
         f"![The same ratios as a plot](../images/{PLOT.name})",
         "",
         f"These are the medians of [{len(speed_rows(results)[0]['runs'])} runs]"
-        f"(../../{RESULTS.relative_to(ROOT)}), with all servers and the load on {machines}. "
-        f"They measure the {builds} [build](#two-builds) of commit {commits}.",
+        f"(../../{RESULTS.relative_to(ROOT)}), with all servers and the load on {host_of(parts)}. "
+        f"They measure the {distinct(parts, 'build')} [build](#two-builds) of commit "
+        f"{distinct(parts, 'commit')}.",
         "",
     ]
     if "memory" in results:
@@ -287,12 +268,17 @@ def save_plot(image, path):
         image.savefig(path, metadata={"Date": None, "Creator": None})
 
 
+def add_titles(image, title, conditions):
+    image.suptitle(title, weight="bold")
+    image.supxlabel(textwrap.fill(conditions + ".", round(13 * image.get_figwidth())), size="small")
+
+
 def draw_plot(results):
     from matplotlib.figure import Figure
 
     rows = speed_rows(results)[::-1]
     labels, found = [f"{row['what']}\n{row['peer']}" for row in rows], list(map(ratios, rows))
-    image = Figure((9, 0.6 + len(rows) / 2), layout="constrained")
+    image = Figure((9, 1.4 + len(rows) / 2), layout="constrained")
     axes = image.subplots()
     axes.plot(list(map(statistics.median, found)), labels, "o", label="median")
     axes.hlines(labels, list(map(min, found)), list(map(max, found)), label="range of the runs")
@@ -302,43 +288,33 @@ def draw_plot(results):
     axes.set_xlabel("rate of Quorate, divided by that of the other system")
     axes.grid(alpha=0.3)
     axes.legend()
+    runs, host = len(rows[0]["runs"]), host_of(results.values())
+    conditions = f"{runs} runs, in which all servers and the load share {host}"
+    add_titles(image, "Quorate's throughput relative to other systems", conditions)
     save_plot(image, PLOT)
 
 
 def summary_of(results):
     """Returns the README's short table."""
     rows = results["valkey"]["rows"]
-    common, others = (
-        [VALKEY_ROWS[name] for name in names] for names in (COMMON_ROWS, OTHER_SETUPS)
-    )
-    ranked = sorted(
-        (row for row in rows if row["what"] not in others),
-        key=lambda row: statistics.median(ratios(row)),
-    )
-    notes = {
-        ranked[-1]["what"]: f" (the best of {len(ranked)} loads)",
-        ranked[0]["what"]: f" (the worst of {len(ranked)} loads)",
-    }
+    worst = min(rows, key=lambda row: statistics.median(ratios(row)))
+    chosen = [VALKEY_ROWS[name] for name in README_ROWS]
     lines = [
         "",
         "| Load from `valkey-benchmark` | Quorate, requests per second | Relative to Valkey |",
         "|---|--:|--:|",
     ]
     for row in rows:
-        if row["what"] in (*common, *notes, *others):
-            what = re.sub(r"^[A-Z]+\b", r"`\g<0>`", row["what"]) + notes.get(row["what"], "")
+        if row["what"] in chosen or row is worst:
+            what = re.sub(r"^[A-Z]+\b", r"`\g<0>`", row["what"])
+            what += f" (our worst of {len(rows)} loads)" * (row is worst)
             rate = median(run["per_second"] for run in row["runs"])
             lines.append(f"| {what} | {rate} | {median(ratios(row))}× |")
-    etcd, flink = (results[name]["rows"][0] for name in ("etcd", "streams"))
-    paragraphs = [
-        f"These are the medians of {len(rows[0]['runs'])} runs against {VALKEY}. The servers "
-        f"shared {results['valkey']['machine']} with the load generator.",
-        f"With 64 clients, Quorate stores {median(ratios(etcd))} times as many keys per second as "
-        f"{etcd['peer'].removesuffix(', by gRPC')}. In one windowed SQL query over Kafka (Nexmark "
-        f"q5), it processes {median(ratios(flink))} times as many events per CPU second as "
-        f"{flink['peer']}.",
-    ]
-    return "\n".join([*lines, *(f"\n{textwrap.fill(text, 110)}" for text in paragraphs), "", ""])
+    conditions = (
+        f"These are the medians of {len(rows[0]['runs'])} runs of three nodes against {VALKEY}, "
+        f"with all servers and the load on {recording.machine_of([results['valkey']])}."
+    )
+    return "\n".join([*lines, "", textwrap.fill(conditions, 110), "", ""])
 
 
 def pages_of(results):
@@ -352,18 +328,26 @@ def pages_of(results):
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench results", description=__doc__)
     parser.add_argument("--runs", type=int, default=3, choices=range(1, 100), metavar="N")
-    parser.add_argument("--dir", default=ROOT / "build/bench-data", help="the servers' data folder")
+    parser.add_argument(
+        "--dir", type=pathlib.Path, default=ROOT / "build/bench-data", help="the servers' data folder"
+    )
     parser.add_argument("--quick", action="store_true", help="a short run; do not commit results")
-    parser.add_argument("--only", nargs="+", choices=PARTS, help="measure only these parts again")
+    parser.add_argument(
+        "--only", nargs="+", choices=PARTS, default=[*PARTS], help="measure only these parts again"
+    )
+    parser.add_argument(
+        "--resume", action="store_true", help="measure only the parts that are missing or deviate"
+    )
     parser.add_argument("--redraw", action="store_true", help="only redraw from bench/results.json")
     options = parser.parse_args()
     if not options.redraw:
-        RESULTS.write_text(json.dumps(measure(options), indent=1) + "\n")
-    results = json.loads(RESULTS.read_text())
+        measure(options)
+    results = recording.read_unmixed(RESULTS)
     for path, text in pages_of(results).items():
         path.write_text(text)
     draw_plot(results)
     print(table_of(results))
+    recording.warn_if_readme_is_mixed()
 
 
 if __name__ == "__main__":

@@ -21,7 +21,8 @@ sys.path += [str(pathlib.Path(__file__).resolve().parents[1] / name) for name in
 import scaling_report
 from cluster import BINARY, Cluster
 from emulation import FAST_FORWARD, SLOWDOWN, EmulatedCluster, ValkeyCluster
-from results import busy_percent, describe_run
+from recording import Conditions
+from results import busy_percent
 from scaling_report import RECIPE_GROUPS
 from usage import cpu_seconds, loop_seconds
 
@@ -299,8 +300,9 @@ PARTS = ("control", "defaults", "recipe", "reads", "lists")
 
 
 def measure(options):
-    results = {**describe_run(options.quick), "busy_percent_before": busy_percent()}
+    busy = busy_percent()
     options.dir.mkdir(parents=True, exist_ok=True)
+    conditions = Conditions(options.dir, options.quick)
     with (
         tempfile.TemporaryDirectory(dir=options.dir) as directory,
         Benchmark(options, directory) as benchmark,
@@ -308,6 +310,8 @@ def measure(options):
         for part in options.only or PARTS:
             getattr(benchmark, f"prepare_{part}")()
         rows = benchmark.run_rounds()
+    conditions.calibrate()
+    results = {**conditions.describe(), "busy_percent_before": busy}
     return results | {"slowdown": SLOWDOWN, "runs": options.runs, "rows": rows}
 
 

@@ -8,7 +8,8 @@ import statistics
 import textwrap
 
 from published import MESI_RATES
-from results import ROOT, save_plot
+from recording import ROOT, host_of
+from results import save_plot
 
 RESULTS = pathlib.Path(__file__).resolve().with_name("scaling.json")
 REPORT, GUIDE = ROOT / "docs/reports/capacity.md", ROOT / "docs/guide/growing.md"
@@ -124,7 +125,7 @@ def conditions_of(results):
     runs = "one run" if results["runs"] == 1 else f"the medians of {results['runs']} runs"
     return (
         f"These figures are emulated: each node had one core, slowed down {results['slowdown']} "
-        f"times, on a host with {results['machine']}, without a network delay or TLS. They are "
+        f"times, on a host with {host_of([results])}, without a network delay or TLS. They are "
         f"{runs} of commit {results['commit']}."
     )
 
@@ -199,7 +200,7 @@ def draw_load(axes, results, load):
 def draw_plot(results):
     from matplotlib.figure import Figure  # the gate does not install it
 
-    image = Figure((11, 5), layout="constrained")
+    image = Figure((11, 5.5), layout="constrained")
     panels = dict(zip(LOADS, image.subplots(1, len(LOADS), sharey=True)))
     for load, axes in panels.items():
         draw_load(axes, results, load)
@@ -211,7 +212,8 @@ def draw_plot(results):
         ncols=3,
         frameon=False,
     )
-    image.suptitle(note_of(results), size="medium")
+    title = "The gain in throughput from 3 to 9 nodes, under the MESI report's loads and SET"
+    image.suptitle(f"{title}\n\n{note_of(results)}", size="medium")
     save_plot(image, PLOT)
 
 

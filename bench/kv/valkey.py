@@ -15,15 +15,19 @@ import contextlib
 import csv
 import functools
 import json
+import os
 import pathlib
 import statistics
 import subprocess
 import sys
 import tempfile
+import types
+import unittest.mock
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / folder) for folder in ("test/support", "test/redis/helpers")]
 
+import machine  # noqa: E402
 from cluster import BINARY, STEADY, Cluster, free_port  # noqa: E402
 from redis_servers import RedisProcess, RootClient, connect, wait  # noqa: E402
 from usage import cpu_seconds, loop_seconds  # noqa: E402
@@ -37,10 +41,11 @@ EVAL = ["EVAL", RATE_LIMITER, "1", "limit:__rand_int__"]
 KEYS = 100_000
 # `target` is the highest acceptable ratio for the optimized build. With I/O threads, only the time
 # of the main thread counts. The clients of a `spread` row are divided among the three nodes.
+# `sync_ms` is added to each sync of every server, to emulate the disk of a cloud.
 Row = collections.namedtuple(
     "Row",
-    "pipeline requests command target io_threads tls spread clients appendfsync",
-    defaults=("-", 0, False, False, 50, "always"),
+    "pipeline requests command target io_threads tls spread clients appendfsync sync_ms",
+    defaults=("-", 0, False, False, 50, "always", 0),
 )
 ROWS = {
     "set": Row(1, 40_000, SET, 1.35),
@@ -59,6 +64,7 @@ ROWS = {
     "get_spread": Row(1, 60_000, GET, 1.05, spread=True),
     "set_one_client": Row(1, 4_000, SET, clients=1),
     "set_everysec": Row(1, 120_000, SET, appendfsync="everysec"),
+    "set_cloud_disk": Row(1, 30_000, SET, sync_ms=2),
     "set_threads": Row(1, 40_000, SET, 1.1, io_threads=1),
     "get_threads": Row(1, 60_000, GET, 0.7, io_threads=1),
     "get_tls_threads": Row(1, 30_000, GET, 0.4, io_threads=1, tls=True),
@@ -110,13 +116,13 @@ def quorate(directory, io_threads=0, tls=False, prepare_node=lambda node: None):
 
 
 @contextlib.contextmanager
-def valkey(directory, replicas, tls=False, appendfsync="always"):
+def valkey(directory, replicas, tls=False, appendfsync="always", environment=()):
     with contextlib.ExitStack() as stack:
 
         def start(*lines):
-            server = RedisProcess(
-                directory, [*DURABLE, f"appendfsync {appendfsync}", *lines], program="valkey-server"
-            )
+            settings = [*DURABLE, f"appendfsync {appendfsync}", *lines]
+            with unittest.mock.patch.dict(os.environ, environment):
+                server = RedisProcess(directory, settings, program="valkey-server")
             stack.callback(server.kill)
             return server
 
@@ -187,11 +193,22 @@ def run_row(server, row):
     return result
 
 
+def slow_disk(directory, millis):
+    """Returns the environment of a process whose syncs take longer."""
+    if not millis:
+        return {}
+    process = types.SimpleNamespace(directory=pathlib.Path(directory), environment={})
+    machine.Machine(process, machine.build(directory)).make_syncs_take(millis / 1000)
+    # The shim can delay io_uring's syncs only roughly. The plain engine syncs as Valkey does.
+    return {**process.environment, "QUORATE_STORAGE_ENGINE": "plain"}
+
+
 def measure(directory, row, options):
     """Returns the results of each run, by server. Each row gets new servers."""
+    disk = slow_disk(directory, row.sync_ms)
     with (
-        quorate(directory, row.io_threads, row.tls) as ours,
-        valkey(directory, options.replicas, row.tls, row.appendfsync) as theirs,
+        quorate(directory, row.io_threads, row.tls, lambda it: it.environment.update(disk)) as ours,
+        valkey(directory, options.replicas, row.tls, row.appendfsync, disk) as theirs,
     ):
         for server in ours, theirs:  # the reads need data
             benchmark(server, row._replace(pipeline=16, requests=KEYS, command=SET), "--sequential")
@@ -199,6 +216,9 @@ def measure(directory, row, options):
         runs = [(run_row(ours, row), run_row(theirs, row)) for _ in range(options.runs)]
         if length := {"LPUSH": "LLEN list", "XADD": "XLEN stream"}.get(row.command[0]):
             assert connect(ours.resp).execute_command(length) >= options.runs * row.requests
+    # A client waits for a sync in each round trip, which bounds the rate on a slow disk.
+    rate_max = max(run["per_second"] for pair in runs for run in pair)
+    assert rate_max * row.sync_ms <= 1000 * row.clients * row.pipeline, "the syncs were not delayed"
     return dict(zip(("quorate", "valkey"), zip(*runs)))
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The three applications of Concord's document. The argument is the number of calls for each rate.
+# The three applications of Concord's document. The argument is the number of calls for the rate.
 # It prints a name and a figure in each line. An unexpected result ends the run.
 defmodule Load do
   @processes 1000
@@ -20,12 +20,8 @@ defmodule Load do
       IO.puts("#{name}_p50 #{Enum.at(micros, div(length(micros), 2))}")
     end
 
-    for {name, call} <- [sessions: &use_session/1, flag: &check_flag/1, rate_limit: &check_rate_limit/1] do
-      {micros, _} = :timer.tc(fn -> in_all_processes(calls, call) end)
-      IO.puts("#{name}_rate #{calls * 1_000_000 / micros}")
-    end
-
-    IO.puts("connections #{Enum.count(Port.list(), &(Port.info(&1, :name) == {:name, ~c"tcp_inet"}))}")
+    {micros, _} = :timer.tc(fn -> in_all_processes(calls, &use_session/1) end)
+    IO.puts("sessions_rate #{calls * 1_000_000 / micros}")
   end
 
   defp in_all_processes(calls, call) do

@@ -10,7 +10,6 @@ import sys
 import time
 
 import benchmark_jobs
-import flink
 import measure as stream_bench
 import pipeline
 from cluster import Cluster
@@ -21,14 +20,16 @@ from stream_cluster import Workers, status
 RATE = pipeline.EVENTS_PER_SECOND
 WINDOW_SECONDS = 10  # as in benchmark_jobs.stateful
 TIMEOUT_SECONDS = 120
-# Flink's four Java processes and their Python processes share the machine with the load.
-FLINK_RATE, FLINK_WARM_UP_SECONDS = 1_000, 30
-FLINK_SETTINGS = "taskmanager.numberOfTaskSlots: 2"
 
 
 def percentiles(name, delays):
     delays = sorted(delays)
     return {f"{name}_p{part}": delays[len(delays) * part // 100] for part in (50, 95, 99)}
+
+
+def after_warm_up(receiving):
+    delays = receiving.get(TIMEOUT_SECONDS)
+    return [delay for number, delay in delays.items() if number >= pipeline.WARM_UP_SECONDS * RATE]
 
 
 def measure_rates(broker, pool, directory, count):
@@ -42,31 +43,27 @@ def measure_rates(broker, pool, directory, count):
         ("chained", count * 9 // 10, 4 * kept),
     ):
         broker.create(name)
-        source, sink = benchmark_jobs.tables_of(broker.address, "backlog", name)
+        source, sink = benchmark_jobs.tables_of(broker.address, "backlog", name, "exactly_once")
         job = benchmark_jobs.job_of(name, {**source, "stop": "latest"}, sink)
         begin, cpu = time.monotonic(), sum(os.times()[2:4])
         job.run(checkpoints=directory / name)
-        figures[f"{name}_rate"] = count / (time.monotonic() - begin)
-        figures[f"{name}_per_cpu"] = count / (sum(os.times()[2:4]) - cpu)
+        figures[f"exact_{name}_rate"] = count / (time.monotonic() - begin)
+        figures[f"exact_{name}_per_cpu"] = count / (sum(os.times()[2:4]) - cpu)
         found = pool.apply_async(sum_of, (broker.address, name, rows)).get(TIMEOUT_SECONDS)
         assert found == total, f"the results of {name} add up to {found}, not to {total}"
     return figures
 
 
-def delays_of(broker, pool, name, seconds, after_warm_up=lambda: None):
-    """Returns the milliseconds from when each record was due until its result was read. It fails
+def recovery_seconds(broker, pool, name, kill):
+    """Returns the longest time from when a record was due until its result was committed. It fails
     unless every result arrives."""
-    count = (pipeline.WARM_UP_SECONDS + seconds) * RATE
+    count = (pipeline.WARM_UP_SECONDS + 2) * RATE
     receiving = pool.apply_async(pipeline.receive, (broker.address, f"{name}_out", count))
     sending = pool.apply_async(pipeline.send, (broker.address, f"{name}_in", count))
     time.sleep(pipeline.WARM_UP_SECONDS + 1.5)  # the sender starts after one second
-    after_warm_up()
+    kill()
     sending.get()
-    return [
-        delay
-        for number, delay in receiving.get(TIMEOUT_SECONDS).items()
-        if number >= pipeline.WARM_UP_SECONDS * RATE
-    ]
+    return max(after_warm_up(receiving)) / 1000
 
 
 def send_windows(brokers, begin, windows):
@@ -103,45 +100,15 @@ def receive_windows(brokers, begin, windows):
     return delays
 
 
-def delays_by_isolation(broker, pool, name, seconds, load=(RATE, pipeline.WARM_UP_SECONDS)):
-    """Two consumers read the same results, and only one of them waits for commits."""
-    rate, warm_up = load
-    count, figures = (warm_up + seconds) * rate, {}
-    receiving = {
-        level: pool.apply_async(
-            pipeline.receive, (broker.address, f"{name}_out", count, f"read_{level}")
-        )
-        for level in ("uncommitted", "committed")
-    }
-    pool.apply(pipeline.send, (broker.address, f"{name}_in", count, rate))
-    for level, delays in receiving.items():
-        figures |= percentiles(
-            f"{name}_{level}",
-            [
-                delay
-                for number, delay in delays.get(TIMEOUT_SECONDS).items()
-                if number >= warm_up * rate
-            ],
-        )
-    return figures
-
-
-def measure_flink(directory, quick):
-    figures, load = {}, (FLINK_RATE, FLINK_WARM_UP_SECONDS)
-    with (
-        Broker(directory / "kafka") as broker,
-        multiprocessing.get_context("spawn").Pool(3) as pool,
-        flink.Flink(directory / "flink", 2, FLINK_SETTINGS) as managers,
-        Cluster(directory / "cluster", 1) as cluster,
-        Workers(cluster.start(), directory) as workers,
-    ):
-        workers.start("--python", sys.executable)
-        runner = f"flink={managers.gateway()}"
-        for delivery in ("at_least_once", "exactly_once"):
-            with submit(cluster, broker, f"flink_{delivery}", delivery, runner) as job:
-                figures |= delays_by_isolation(broker, pool, job.name, 8 if quick else 60, load)
-                job.cancel()
-    return figures
+def delays_of(broker, pool, name, seconds):
+    """Returns the milliseconds from when each record was due until its result was read. Like the
+    platform's consumer, this one does not wait for commits."""
+    count = (pipeline.WARM_UP_SECONDS + seconds) * RATE
+    receiving = pool.apply_async(
+        pipeline.receive, (broker.address, f"{name}_out", count, "read_uncommitted")
+    )
+    pool.apply(pipeline.send, (broker.address, f"{name}_in", count))
+    return after_warm_up(receiving)
 
 
 def measure_latencies(broker, pool, directory, quick):
@@ -153,33 +120,26 @@ def measure_latencies(broker, pool, directory, quick):
             pool.apply(send_windows, arguments)
             figures = percentiles("stateful", receiving.get(TIMEOUT_SECONDS))
             job.cancel()
-        with submit(cluster, broker, "simple") as job:
-            figures |= percentiles("simple", delays_of(broker, pool, "simple", 8 if quick else 60))
-            job.cancel()
         for name, delivery in (("exact", "exactly_once"), ("eager", "exactly_once_eager")):
             with submit(cluster, broker, name, delivery) as job:
-                figures |= delays_by_isolation(broker, pool, name, 8 if quick else 60)
+                delays = delays_of(broker, pool, name, 8 if quick else 60)
+                figures |= percentiles(f"{name}_uncommitted", delays)
                 job.cancel()
-        with submit(cluster, broker, "killed"):
+        with submit(cluster, broker, "killed", "exactly_once"):
             workers.start("--python", sys.executable)
-            delays = delays_of(broker, pool, "killed", 2, workers.running[0].kill)
-            figures["recovery"] = max(delays) / 1000
+            kill = workers.running[0].kill
+            figures["exact_recovery"] = recovery_seconds(broker, pool, "killed", kill)
             assert status(cluster, "killed")["worker"].endswith(f"-{workers.running[1].pid}")
     return figures
 
 
 def measure(directory, quick):
     processes = multiprocessing.get_context("spawn")
-    with Broker(directory / "kafka") as broker, processes.Pool(3) as pool:
+    with Broker(directory / "kafka") as broker, processes.Pool(2) as pool:
         print("the rates of the three jobs", flush=True)
         figures = measure_rates(broker, pool, directory, 200_000 if quick else 2_000_000)
         print("their latencies, and a killed worker", flush=True)
         figures |= measure_latencies(broker, pool, directory, quick)
-        print("the latency of a bare consumer and producer", flush=True)
-        broker.create("bare_in")
-        broker.create("bare_out")
-        pool.apply_async(pipeline.relay, (broker.address, "bare_in", "bare_out"))
-        figures |= percentiles("bare", delays_of(broker, pool, "bare", 3 if quick else 60))
     return {f"kafka_{name}": value for name, value in figures.items()}
 
 

@@ -2,7 +2,6 @@
 """The load of the Locust test: 50 Locust users send their requests to one node."""
 
 import csv
-import os
 import pathlib
 import re
 import subprocess
@@ -27,7 +26,7 @@ def rows_of(path):
     return list(csv.DictReader(path.read_text().splitlines()))
 
 
-def run_locust(node, seconds, pause=1):
+def run_locust(node):
     """Returns figures such as "POST /lock mean". A failed request ends the bench."""
     client = node.client()
     before = client.get("/v1/locks:stats").json()["grants"]
@@ -40,9 +39,9 @@ def run_locust(node, seconds, pause=1):
             "--users",
             "50",
             "--spawn-rate",
-            "10" if pause else "50",
+            "10",
             "--run-time",
-            f"{seconds}s",
+            "30s",
             "--host",
             f"http://127.0.0.1:{node.http}",
             "--only-summary",
@@ -51,7 +50,6 @@ def run_locust(node, seconds, pause=1):
             "--csv",
             node.directory / "locust",
         ],
-        env={**os.environ, "PAUSE": str(pause)},
         check=True,
     )
     figures = {
@@ -92,7 +90,7 @@ def measure_published_load(cluster, node):
     counters = {"cpu": ("process_cpu_seconds_total", 100), "mbit": ("net_sent_bytes_total", 8e-6)}
     before = {name: metric_of(cluster, metric) for name, (metric, _) in counters.items()}
     begin = time.monotonic()
-    figures = run_locust(node, 30)
+    figures = run_locust(node)
     seconds = time.monotonic() - begin
     for name, (metric, scale) in counters.items():
         used = max(now - then for now, then in zip(metric_of(cluster, metric), before[name]))
@@ -101,29 +99,11 @@ def measure_published_load(cluster, node):
     return figures | rates_over_time(node)
 
 
-def measure(directory, quick):
-    figures = {}
-    for count in (3, 1):
-        with Cluster(directory / str(count), count=count) as cluster:
-            cluster.start()
-            node = cluster.wait_settled().leader() if count > 1 else cluster.leader()
-            subprocess.run(
-                [
-                    node.binary,
-                    "cache",
-                    "configure",
-                    "default",
-                    "--entries-max",
-                    "100",
-                    "--eviction",
-                    "lru",
-                    "--node",
-                    f"127.0.0.1:{node.http}",
-                ],
-                check=True,
-            )
-            if count == 3:
-                figures |= measure_published_load(cluster, node)
-            unpaused = run_locust(node, 3 if quick else 30, pause=0)
-            figures[f"unpaused {count}"] = unpaused["Aggregated rate"]
+def measure(directory, _quick):
+    with Cluster(directory / "cluster") as cluster:
+        node = cluster.start().wait_settled().leader()
+        command = "cache configure default --entries-max 100 --eviction lru"
+        command += f" --node 127.0.0.1:{node.http}"
+        subprocess.run([node.binary, *command.split()], check=True)
+        figures = measure_published_load(cluster, node)
     return {f"locust {name}": value for name, value in figures.items()}

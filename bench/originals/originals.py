@@ -1,14 +1,12 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Measures Quorate under the loads of the five systems that it replaces, and prints the main
-figures beside the published ones. It saves all figures after each step, and then writes all tables,
-both into the folder of --dir. The machine should be idle.
+"""Measures Quorate under the loads of the five systems that it implements, and prints its figures
+beside the published ones. It saves each step in the folder of --dir. The host should be idle.
 """
 
 import argparse
 import contextlib
 import ctypes
-import datetime
 import json
 import os
 import pathlib
@@ -17,7 +15,6 @@ import subprocess
 import sys
 import tempfile
 import time
-import traceback
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [
@@ -37,7 +34,8 @@ import kafka_jobs  # noqa: E402
 import locust_run  # noqa: E402
 import page  # noqa: E402
 import plots  # noqa: E402
-from results import BINARY, describe_run  # noqa: E402
+import recording  # noqa: E402
+from recording import BINARY  # noqa: E402
 
 PR_SET_CHILD_SUBREAPER = 36
 
@@ -68,35 +66,28 @@ def bench(*words):
 
 # Each step gets a directory and the flag --quick, and returns its figures by name.
 STEPS = {
-    "concord-reads": bench("embedded", "--only", "reads,local"),
-    "concord-synced": bench("embedded", "--only", "bare,synced"),
-    "concord-unsynced": bench("embedded", "--only", "unsynced"),
-    "concord-tail": bench("embedded", "--only", "tail"),
+    "concord-writes": bench("embedded", "--only", "synced"),
+    "concord-reads": bench("embedded", "--only", "reads_3"),
+    "concord-tail": bench("embedded", "--only", "tail_synced"),
     "concord-elixir": elixir_client.measure,
-    "mesi-services": bench(
-        "services",
-        "--only",
-        "nodes1_stage,nodes1_saturated,nodes3_stage,nodes3_saturated,nodes3_hits",
-    ),
-    "mesi-latency": bench("services", "--only", "nodes1_paced,nodes3_paced,nodes3_failure"),
-    "mesi-scaling": bench("services", "--only", "nodes5,nodes7,nodes9"),
+    "mesi": bench("services", "--only", "nodes1,nodes3"),
     "locust": locust_run.measure,
     "coordinator-operations": bench(
-        "redundancy", "--cluster-sizes", "1,3,5,7", "--runs", "1", "--only", "operations"
+        "redundancy", "--cluster-sizes", "1,3,5", "--runs", "1", "--only", "operations"
     ),
     "coordinator-usage": bench(
         "redundancy",
         "--cluster-sizes",
         "1,3,5,7",
         "--only",
-        "memory,usage,pool_3,clients_3,clients_5,batch_3,failover,recovery_3,recovery_5",
+        "memory,usage,clients_3,clients_5,batch_3,failover,recovery_3,recovery_5",
     ),
-    "coordinator-compaction": bench("redundancy", "--only", "compaction"),
     "coordinator-regions": bench("regions", "--only", "r2_,r30_,r70_"),
     "streams-kafka": kafka_jobs.measure,
-    "streams-flink": kafka_jobs.measure_flink,
     "streams-checkpoints": kafka_jobs.measure_checkpoints,
 }
+# With --quick, these long steps run only once.
+LONG_STEPS = {"concord-tail", "coordinator-usage", "coordinator-regions", "streams-checkpoints"}
 
 
 def idle_or_own_seconds():
@@ -110,71 +101,59 @@ def idle_or_own_seconds():
 
 def medians_of(runs):
     """Returns the median of each figure. Every run must have measured the same figures."""
-    names = set().union(*runs)
+    names = sorted(set().union(*runs))
     return {name: float(f"{statistics.median(run[name] for run in runs):.4g}") for name in names}
 
 
 def measure_step(name, options):
+    conditions = recording.Conditions(options.dir, options.quick)
     begin, before, runs = time.monotonic(), idle_or_own_seconds(), []
-    for _ in range(options.runs):
+    for _ in range(1 if options.quick and name in LONG_STEPS else options.runs):
         with tempfile.TemporaryDirectory(dir=options.dir) as directory:
             runs.append(STEPS[name](pathlib.Path(directory), options.quick))
+        conditions.calibrate()
     seconds = time.monotonic() - begin
     share = (idle_or_own_seconds() - before) / seconds / os.cpu_count()
     others = max(0, round(100 * (1 - share)))
     if others > page.BUSY_PERCENT:
-        print(f"WARNING: other programs used {others} % of the processors during {name}")
+        print(f"WARNING: other programs used {others} % of the CPUs during {name}")
     return {
-        **describe_run(options.quick),
+        **conditions.describe(),
         "seconds": round(seconds),
         "other_load_percent": others,
-        "runs": options.runs,
+        "runs": len(runs),
         "figures": medians_of(runs),
     }
 
 
-def save(results, path):
-    path.write_text(json.dumps(results, indent=1, sort_keys=True) + "\n")
-
-
-def measure(results, names, options):
-    """Runs the steps. Returns those that failed, which a file also lists for --resume."""
+def measure(options):
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)  # orphans count as our own load
     os.environ["PATH"] = f"{pathlib.Path(BINARY).parent}{os.pathsep}{os.environ['PATH']}"
-    pending, saved = options.dir / "originals-pending.json", options.dir / "originals.json"
-    if options.resume:
-        if not pending.exists():
-            sys.exit("bench originals: there is no interrupted run to resume")
-        names, options.quick, options.runs = json.loads(pending.read_text())
-        results |= json.loads(saved.read_text())
-    save(results, saved)
-    begin, left = time.monotonic(), list(names)
-    pending.write_text(json.dumps([left, options.quick, options.runs]))
-    for done, name in enumerate(names):
-        elapsed = datetime.timedelta(seconds=round(time.monotonic() - begin))
-        print(f"\n==== step {done + 1} of {len(names)}: {name} ({elapsed} so far)", flush=True)
-        try:
-            results[name] = measure_step(name, options)
-        except Exception:  # the other steps can still run
-            traceback.print_exc()
-            continue
-        save(results, saved)
-        left.remove(name)
-        pending.write_text(json.dumps([left, options.quick, options.runs]))
-    return left
+    options.dir.mkdir(parents=True, exist_ok=True)
+    steps = recording.Recording(recording.ORIGINALS, options.dir / "originals.json", STEPS)
+    chosen = [name for name in STEPS if name.startswith(tuple(options.only))]
+    failed = steps.measure(
+        steps.unfinished(chosen) if options.resume else chosen,
+        lambda name: measure_step(name, options),
+    )
+    measured = {name: step for name, step in steps.current_steps().items() if name in chosen}
+    print(f"\n{page.tables_of(measured)}")
+    if failed:
+        sys.exit(f"bench originals: FAILED: {', '.join(failed)}; add --resume to repeat them")
+    if options.write:
+        steps.store()
 
 
-def publish(measured):
-    """Writes the tracked files. The steps that were not measured keep their figures."""
-    results = json.loads(page.RESULTS.read_text()) | measured
-    save(results, page.RESULTS)
+def redraw():
+    results = recording.read_unmixed(recording.ORIGINALS)
     page.PAGE.write_text(page.text_of(results))
     page.README.write_text(page.readme_of(results))
-    plots.draw_all(page.figures_of(results), ROOT / "docs/images")
+    plots.draw_all(results, ROOT / "docs/images")
     print(
-        f"Wrote {page.PAGE.relative_to(ROOT)}. Check that the verdicts of its overview, of "
-        "docs/reports/originals.md and of README.md still hold."
+        f"Wrote {page.PAGE.relative_to(ROOT)}. Check that its text, and that of "
+        "docs/reports/originals.md and README.md, still agrees with the figures."
     )
+    recording.warn_if_readme_is_mixed()
 
 
 def main():
@@ -191,12 +170,12 @@ def main():
     parser.add_argument(
         "--only",
         nargs="+",
-        choices=sorted({*page.HEADLINES, *STEPS}),
-        default=[*page.HEADLINES],
+        choices=sorted({*STEPS, *(name.partition("-")[0] for name in STEPS)}),
+        default=[*STEPS],
         metavar="NAME",
         help="these systems or steps: %(choices)s",
     )
-    parser.add_argument("--resume", action="store_true", help="continue an interrupted run")
+    parser.add_argument("--resume", action="store_true", help="measure only the steps that are missing or deviate")
     parser.add_argument(
         "--write",
         action="store_true",
@@ -212,22 +191,10 @@ def main():
         help="where the servers keep their data",
     )
     options = parser.parse_args()
-    if options.redraw:
-        publish({})
-        return
-    options.dir.mkdir(parents=True, exist_ok=True)
-    results = {}
-    failed = measure(
-        results, [name for name in STEPS if name.startswith(tuple(options.only))], options
-    )
-    for system in dict.fromkeys(name.partition("-")[0] for name in results):
-        print(f"\n{system}\n{page.headlines_of(system, page.figures_of(results))}")
-    (options.dir / "originals.md").write_text(page.tables_of(results))
-    print(f"All tables are in {options.dir / 'originals.md'}.")
-    if options.write:
-        publish(results)
-    if failed:
-        sys.exit(f"bench originals: FAILED: {', '.join(failed)}; --resume repeats these steps")
+    if not options.redraw:
+        measure(options)
+    if options.write or options.redraw:
+        redraw()
 
 
 if __name__ == "__main__":

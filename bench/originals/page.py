@@ -3,19 +3,17 @@
 <!-- end -->, and the summary of these results in the README."""
 
 import math
-import pathlib
 import re
 import textwrap
 
-from published import HEADLINES, README_LOSSES, README_ROWS, TABLES
+from published import README_MISSES, README_ROWS, TABLES
+from recording import ROOT, distinct, host_of
 
-RESULTS = pathlib.Path(__file__).resolve().with_name("results.json")
-PAGE = RESULTS.parents[2] / "docs/reports/originals-details.md"
+PAGE = ROOT / "docs/reports/originals-details.md"
 BLOCK = re.compile(r"<!-- ([\w-]+) -->\n.*?<!-- end -->", re.S)
-README = RESULTS.parents[2] / "README.md"
+README = ROOT / "README.md"
 SUMMARY = re.compile(r"(?<=<!-- \./dev bench originals writes this -->\n).*?(?=<!-- end -->)", re.S)
 BUSY_PERCENT = 10  # kernel threads take a few per cent for the bench's own I/O
-UNEXPLAINED = "the cause is not known"
 
 
 def figures_of(results):
@@ -33,26 +31,26 @@ def verdicts_of(table, row, figures):
     return {
         column: row.better(ours, theirs)
         for column, ours, theirs in table.cells(row, figures)
-        if row.better and ours is not None and theirs is not None
+        if row.better and ours is not None
     }
 
 
 def cell_of(ours, theirs):
-    published = "" if theirs is None else f" ({theirs:,})"
-    return ("-" if ours is None else f"**{shown(ours)}**") + published
+    return ("-" if ours is None else f"**{shown(ours)}**") + f" ({theirs:,})"
 
 
 def line_of(table, row, figures, busy=()):
     """`busy` has the names of the figures that were measured on a busy machine."""
-    cells = [cell_of(ours, theirs) for _, ours, theirs in table.cells(row, figures)]
+    cells = {column: cell_of(ours, theirs) for column, ours, theirs in table.cells(row, figures)}
     verdicts = verdicts_of(table, row, figures)
     missed = [column for column, is_met in verdicts.items() if not is_met]
     where = f" ({', '.join(map(table.columns.get, missed))})" if len(missed) < len(verdicts) else ""
     was_busy = any(name in busy for column in missed for name in row.sources(column))
-    cause = "; ".join(filter(None, [row.cause, "busy host" * was_busy])) or UNEXPLAINED
-    verdict = f"**no**{where}: {cause}" if missed else "yes" if verdicts else ""
+    cause = "; ".join(filter(None, [row.cause, "busy host" * was_busy]))
+    verdict = f"**no**{where}{': ' * bool(cause)}{cause}" if missed else "yes" if verdicts else ""
     is_complete = all(ours is not None for _, ours, _ in table.cells(row, figures))
-    return [row.label, *cells, verdict if is_complete or missed else "not measured"]
+    verdict = verdict if is_complete or missed else "not measured"
+    return [row.label, *(cells.get(column, "") for column in table.columns), verdict]
 
 
 def markdown(head, lines):
@@ -65,49 +63,18 @@ def row_of(table, start):
     return next(row for row in table.rows if row.what.startswith(start))
 
 
-def headline_of(table, start, column, figures):
-    row = row_of(table, start)
-    cells = {each: cell_of(ours, theirs) for each, ours, theirs in table.cells(row, figures)}
-    is_met = verdicts_of(table, row, figures).get(column, True)
-    if row.value(figures, column) is None:
-        return "not measured"
-    return cells[column] + ("" if is_met else ": worse")
-
-
-def headlines_of(system, figures):
-    return markdown(
-        HEADLINES[system],
-        [
-            [
-                headline_of(TABLES[name], start, column, figures)
-                for name, start, column in HEADLINES[system].values()
-            ]
-        ],
+def conditions_of(results):
+    steps = results.values()
+    single = [f"`{name}`" for name, step in results.items() if step["runs"] == 1]
+    runs = max(step["runs"] for step in steps)
+    exceptions = f", except in the steps {', '.join(single)}, which ran once"
+    text = (
+        f"The figures are from the {distinct(steps, 'size')} loads and the "
+        f"{distinct(steps, 'build')} build of commit {distinct(steps, 'commit')}, on "
+        f"{host_of(steps)}. Each is the median of {runs} runs{exceptions * bool(single)}. Other "
+        f"programs used at most {max(step['other_load_percent'] for step in steps)} % of the CPUs."
     )
-
-
-def runs_of(results):
-    lines = []
-    for system in HEADLINES:
-        steps = [step for name, step in results.items() if name.startswith(system)]
-        if not steps:
-            lines.append([system, "not measured", *[""] * 5])
-            continue
-        others = max(step["other_load_percent"] for step in steps)
-        lines.append(
-            [
-                system,
-                *(
-                    ", ".join(sorted({str(step[fact]) for step in steps}))
-                    for fact in ("machine", "size", "runs", "commit")
-                ),
-                f"{sum(step['seconds'] for step in steps)} s",
-                f"{others} %" + ": **busy**" * (others > BUSY_PERCENT),
-            ]
-        )
-    return markdown(
-        ["system", "host", "mode", "runs", "commit", "took", "other load, in the worst step"], lines
-    )
+    return textwrap.fill(text, 120, break_on_hyphens=False) + "\n"
 
 
 def blocks_of(results):
@@ -116,14 +83,13 @@ def blocks_of(results):
     busy = figures_of(
         {name: step for name, step in results.items() if step["other_load_percent"] > BUSY_PERCENT}
     )
-    blocks = {
+    return {
         name: markdown(
-            [table.title, *table.columns.values(), "beaten"],
+            [table.title, *table.columns.values(), "reached"],
             [line_of(table, row, figures, busy) for row in table.rows],
         )
         for name, table in TABLES.items()
-    } | {"runs": runs_of(results)}
-    return blocks | {system: headlines_of(system, figures) for system in HEADLINES}
+    }
 
 
 def tables_of(results):
@@ -133,7 +99,7 @@ def tables_of(results):
 
 def text_of(results):
     """Returns the page with these results in its tables."""
-    blocks = blocks_of(results)
+    blocks = blocks_of(results) | {"conditions": conditions_of(results)}
     text = BLOCK.sub(
         lambda found: f"<!-- {found[1]} -->\n\n{blocks.pop(found[1])}\n<!-- end -->",
         PAGE.read_text(),
@@ -142,32 +108,40 @@ def text_of(results):
     return text
 
 
-def pair_of(figures, name, start, column):
-    """Returns our figure and the published one of a cell, as text."""
+def readme_line_of(figures, line):
+    system, what, unit, (name, start, column), difference = line
     table = TABLES[name]
     [(ours, theirs)] = [
-        cell[1:] for cell in table.cells(row_of(table, start), figures) if cell[0] == column
+        found[1:] for found in table.cells(row_of(table, start), figures) if found[0] == column
     ]
-    return {"ours": shown(ours), "theirs": theirs and f"{theirs:,}"}
+    measured = "not measured" if ours is None else shown(ours) + unit
+    return f"| {system} | {what} | {theirs:,}{unit} | {measured} | {difference} |"
+
+
+def misses_of(figures):
+    """Returns the README's sentence on the published figures that Quorate misses."""
+    missed = [
+        phrase
+        for phrase, name, start in README_MISSES
+        if False in verdicts_of(TABLES[name], row_of(TABLES[name], start), figures).values()
+    ]
+    phrases = ", ".join(missed[:-1]) + ", and " * (len(missed) > 1) + missed[-1]
+    return (
+        f"Quorate misses [some of the published figures]({PAGE.relative_to(ROOT)}), such as "
+        f"{phrases}."
+    )
 
 
 def readme_of(results):
     """Returns the README with these results in its comparison of the five systems."""
     figures = figures_of(results)
-    lines = ["", "| System | Measurement | Published | Quorate |", "|---|---|--:|--:|"]
-    for system, what, unit, cell in README_ROWS:
-        pair = pair_of(figures, *cell)
-        lines.append(f"| {system} | {what} | {pair['theirs']}{unit} | {pair['ours']}{unit} |")
-    lines += ["", "These are the main figures that Quorate does not reach:", ""]
-    lines += [
-        textwrap.fill(
-            text.format(**pair_of(figures, *cell)),
-            110,
-            initial_indent="- ",
-            subsequent_indent="  ",
-            break_on_hyphens=False,
-        )
-        for text, cell in README_LOSSES
+    lines = [
+        "",
+        "| System | Measurement | Document | Quorate | How our measurement differs |",
+        "|---|---|--:|--:|---|",
+        *(readme_line_of(figures, line) for line in README_ROWS),
+        "",
+        textwrap.fill(misses_of(figures), 110, break_on_hyphens=False),
     ]
     text, count = SUMMARY.subn(lambda _: "\n".join([*lines, "", ""]), README.read_text(), 1)
     assert count == 1, "the README has no place for the comparison"

@@ -1,91 +1,84 @@
 # SPDX-License-Identifier: Apache-2.0
 """Draws the plots of docs/reports/originals-details.md from the rows of its tables."""
 
+import collections
+
 from matplotlib import ticker
 from matplotlib.figure import Figure
 
-from published import HIGHER, LOWER, TABLES
-from results import save_plot
+from page import figures_of, row_of
+from published import TABLES
+from recording import distinct, machine_of
+from results import add_titles, save_plot
 
-TITLES = {LOWER: "lower is better", HIGHER: "higher is better", None: "the loads differ"}
-# The panels of each image: the table, the numbers of its rows, and the label of the x axis.
+Image = collections.namedtuple("Image", "title load panels")
+# `start` is the start of a row of the table.
+Panel = collections.namedtuple("Panel", "title table start unit")
 IMAGES = {
-    "concord": [("concord-latency", (0, 3, 6), "nodes"), ("concord-rate", (0, 1), "nodes")],
-    "locust": [
-        ("locust-percentiles", (0,), "percentile"),
-        ("locust-time", (0,), "seconds since the start"),
-    ],
-    "coordinator": [
-        ("coordinator-latency", (1, 3), "nodes"),
-        ("coordinator-rate", (1, 3), "nodes"),
-        ("coordinator-failover", (0, 1), "nodes"),
-    ],
-    "streams": [("streams-latency", (0, 1, 2), "percentile")],
+    "concord": Image(
+        "Writes against the number of nodes: Quorate and Concord",
+        "Quorate is embedded in C++, with all nodes in one process, and syncs every write. It has "
+        "one caller for the latency, and 4,096 calls in flight for the rate. Concord's rates "
+        "appear to be a unit error",
+        [
+            Panel("Latency of a put (lower is better)", "concord-writes", "put,", "µs"),
+            Panel("Rate of puts (higher is better)", "concord-writes", "puts a", "puts a second"),
+        ],
+    ),
+    "locust": Image(
+        "Response times under Locust: Quorate and the Locust report",
+        "50 users, who pause for 0.5 to 1 s, send to the leader of three nodes for 30 s",
+        [
+            Panel("Mean by route (lower is better)", "locust-routes", "mean", "ms"),
+            Panel("Percentiles (lower is better)", "locust-percentiles", "all routes", "ms"),
+        ],
+    ),
+    "coordinator": Image(
+        "Tasks against the number of nodes: Quorate and the coordinator",
+        "The coordinator had four vCPUs for each node. Quorate has 50 HTTP clients, and a replica "
+        "on each node; its query returns one task",
+        [
+            Panel("Submissions (higher is better)", "coordinator-rate", "submit", "tasks a second"),
+            Panel("Queries (higher is better)", "coordinator-rate", "query", "queries a second"),
+            Panel("Leader killed (lower is better)", "coordinator-failover", "failover: the l", "s"),
+        ],
+    ),
+    "streams": Image(
+        "Latency of map and filter, exactly once: Quorate and the stream platform's example",
+        "One worker and three nodes pass 10,000 records a second from Kafka to Kafka, with a "
+        "checkpoint every 200 ms. The consumer does not wait for commits",
+        [
+            Panel("Default sink (lower is better)", "streams-latency", "map and filter", "ms"),
+            Panel("Eager sink (lower is better)", "streams-latency", "the same with", "ms"),
+        ],
+    ),
 }
 
 
-def finish(axes, x_label, y_label):
-    axes.set(xlabel=x_label, ylabel=y_label)
-    axes.set_ylim(0, axes.get_ylim()[1] * 1.05)
+def draw_panel(axes, figures, panel):
+    table = TABLES[panel.table]
+    columns, ours, theirs = zip(*table.cells(row_of(table, panel.start), figures))
+    places = range(len(columns))
+    axes.bar([at - 0.2 for at in places], theirs, 0.4, color="grey", label="published")
+    axes.bar([at + 0.2 for at in places], ours, 0.4, color="C0", label="Quorate")
+    labels = [table.columns[column].replace("/queue", "").replace(" /", "\n") for column in columns]
+    axes.set_xticks(places, labels, size="small")
+    axes.set_title(panel.title, size="medium")
+    axes.set_ylabel(panel.unit)
     axes.yaxis.set_major_formatter(ticker.StrMethodFormatter("{x:,.10g}"))
-    axes.grid(alpha=0.3)
-    axes.legend(loc="upper center", bbox_to_anchor=(0.5, -0.2), frameon=False)
+    axes.grid(axis="y", alpha=0.3)
 
 
-def draw_curves(axes, figures, name, numbers, x_label):
-    table = TABLES[name]
-    rows = [table.rows[number] for number in numbers]
-    has_one_original = len({row.published for row in rows if row.published}) == 1
-    for at, row in enumerate(rows):
-        columns, ours, theirs = zip(*table.cells(row, figures))
-        if x_label == "percentile":
-            columns = list(table.columns.values())  # evenly spaced, so that the tail is visible
-        axes.plot(columns, ours, f"C{at}o-", label=f"measured: {row.label}")
-        if row.published and not has_one_original:
-            axes.plot(columns, theirs, f"C{at}x--", label=f"published: {row.label}")
-        elif row.published and at == 0:
-            axes.plot(columns, theirs, "kx--", label="published")
-    axes.set_xticks(columns)
-    subject = f"{rows[0].what}: " if len(rows) == 1 else ""
-    axes.set_title(subject + TITLES[rows[0].better], size="medium")
-    finish(axes, x_label, table.title)
-
-
-def draw_hit_rates(axes, figures):
-    table = TABLES["mesi-hits"]
-    for row, style in zip(table.rows, ("o-", "x:", "x:", "+:")):  # three of the curves coincide
-        skews, ours, _ = zip(*table.cells(row, figures))
-        axes.plot([skew / 100 for skew in skews], ours, style, markersize=9, label=row.label)
-    axes.axhline(85, color="black", linestyle="--", label="published, for an unknown distribution")
-    finish(axes, "skew of the keys (Zipf exponent; 0 is uniform)", table.title)
-
-
-def draw_routes(axes, figures):
-    table = TABLES["locust-routes"]
-    _, ours, theirs = zip(*table.cells(table.rows[0], figures))
-    for shift, values, label, colour in (
-        (-0.2, theirs, "published", "grey"),
-        (0.2, ours, "measured", "C0"),
-    ):
-        if None in values:
-            continue
-        axes.bar_label(
-            axes.bar(
-                [at + shift for at in range(len(values))], values, 0.4, label=label, color=colour
-            ),
-            fmt="%.2g",
-        )
-    axes.set_xticks(range(len(ours)), [name.replace(" ", "\n") for name in table.columns.values()])
-    finish(axes, "route", "mean latency, ms")
-
-
-def draw_all(figures, folder):
-    for name, panels in IMAGES.items():
+def draw_all(results, folder):
+    steps = results.values()
+    host = (
+        f"All of Quorate's nodes and the load share {machine_of(steps)}, so more nodes add no CPU "
+        f"(commit {distinct(steps, 'commit')})"
+    )
+    for name, (title, load, panels) in IMAGES.items():
         image = Figure((10, 4.5), layout="constrained")
-        for axes, panel in zip(image.subplots(1, len(panels), squeeze=False)[0], panels):
-            draw_curves(axes, figures, *panel)
-        save_plot(image, folder / f"originals-{name}.svg")
-    for name, draw in (("mesi-hits", draw_hit_rates), ("locust-routes", draw_routes)):
-        image = Figure((10, 4.2), layout="constrained")
-        draw(image.subplots(), figures)
+        for axes, panel in zip(image.subplots(1, len(panels)), panels):
+            draw_panel(axes, figures_of(results), panel)
+        image.legend(*axes.get_legend_handles_labels(), loc="outside right center", frameon=False)
+        add_titles(image, title, f"{load}. {host}")
         save_plot(image, folder / f"originals-{name}.svg")

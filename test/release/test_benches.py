@@ -22,6 +22,7 @@ sys.path += [str(BENCH), str(BENCH / "originals"), str(BENCH / "cluster")]
 import http_load  # noqa: E402
 import page  # noqa: E402
 import published  # noqa: E402
+import recording  # noqa: E402
 import results  # noqa: E402
 import scaling_report  # noqa: E402
 
@@ -131,9 +132,17 @@ def test_a_filtered_benchmark_reports_one_table_and_the_background_load(director
 
 
 def test_the_comparison_page_matches_its_recorded_results():
-    steps = json.loads(page.RESULTS.read_text())
+    steps = recording.read_steps(recording.ORIGINALS)
     assert page.PAGE.read_text() == page.text_of(steps), "./dev bench originals --redraw"
     assert page.README.read_text() == page.readme_of(steps), "./dev bench originals --redraw"
+
+
+def test_the_recorded_results_are_complete_and_from_one_host_and_one_commit():
+    assert not recording.readme_deviations()
+    figures = page.figures_of(recording.read_steps(recording.ORIGINALS))
+    for table in published.TABLES.values():
+        for row in table.rows:
+            assert None not in [ours for _, ours, _ in table.cells(row, figures)], row.what
 
 
 def test_the_pages_on_growth_match_the_recorded_results_whose_control_is_valid():
@@ -169,11 +178,11 @@ def test_the_loads_for_any_url_run_and_a_wrong_response_ends_them(directory):
             http_load.measure("locks", urls, 0.05)
 
 
-def test_a_headline_says_if_it_is_worse_than_the_published_figure():
-    table = published.Table("", published.nodes(1, 3, 5), [published.Row("get", "{}", (35,) * 3)])
-    assert [page.headline_of(table, "get", nodes, {"1": 1, "3": 233}) for nodes in (1, 3, 5)] == [
-        "**1** (35)",
-        "**233** (35): worse",
+def test_the_results_table_shows_no_figure_without_a_published_counterpart():
+    row = published.Row("get", "{}", (None, 35, 35))
+    table = published.Table("", published.nodes(1, 3, 5, 7), [row])
+    assert page.line_of(table, row, {"1": 1, "3": 2, "7": 3}) == [
+        *("get", "", "**2** (35)", "- (35)", ""),
         "not measured",
     ]
 
