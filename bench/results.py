@@ -329,7 +329,10 @@ def main():
     parser = argparse.ArgumentParser(prog="./dev bench results", description=__doc__)
     parser.add_argument("--runs", type=int, default=3, choices=range(1, 100), metavar="N")
     parser.add_argument(
-        "--dir", type=pathlib.Path, default=ROOT / "build/bench-data", help="the servers' data folder"
+        "--dir",
+        type=pathlib.Path,
+        default=ROOT / "build/bench-data",
+        help="the servers' data folder",
     )
     parser.add_argument("--quick", action="store_true", help="a short run; do not commit results")
     parser.add_argument(

@@ -175,7 +175,9 @@ def main():
         metavar="NAME",
         help="these systems or steps: %(choices)s",
     )
-    parser.add_argument("--resume", action="store_true", help="measure only the steps that are missing or deviate")
+    parser.add_argument(
+        "--resume", action="store_true", help="measure only the steps that are missing or deviate"
+    )
     parser.add_argument(
         "--write",
         action="store_true",

@@ -40,7 +40,9 @@ IMAGES = {
         [
             Panel("Submissions (higher is better)", "coordinator-rate", "submit", "tasks a second"),
             Panel("Queries (higher is better)", "coordinator-rate", "query", "queries a second"),
-            Panel("Leader killed (lower is better)", "coordinator-failover", "failover: the l", "s"),
+            Panel(
+                "Leader killed (lower is better)", "coordinator-failover", "failover: the l", "s"
+            ),
         ],
     ),
     "streams": Image(

@@ -444,7 +444,9 @@ COORDINATOR = {
         nodes(1, 3, 5, 7),
         [
             *(
-                Row(f"CPU, % (ours: of one core), {load}", f"usage_{{}}_{rate}_cpu", published, None)
+                Row(
+                    f"CPU, % (ours: of one core), {load}", f"usage_{{}}_{rate}_cpu", published, None
+                )
                 for rate, load, published, _ in COORDINATOR_LOADS
             ),
             *(
@@ -503,7 +505,9 @@ STREAMS = {
         "exactly once; ours on one worker, from a backlog",
         named("{}", "simple", "stateful", "chained"),
         [
-            Row("records a second", "kafka_exact_{}_rate", (45_000, 30_000, 100_000), HIGHER, CORES),
+            Row(
+                "records a second", "kafka_exact_{}_rate", (45_000, 30_000, 100_000), HIGHER, CORES
+            ),
             Row(
                 "records a second for each core; ours per CPU second, without the broker",
                 "kafka_exact_{}_per_cpu",
@@ -600,5 +604,9 @@ README_ROWS = [
 README_MISSES = [
     ("Concord's write rate (which appears to be a unit error)", "concord-writes", "puts a second"),
     ("the coordinator's query rate", "coordinator-rate", "query, if it returns one"),
-    ("the stream platform's latency with exactly-once results", "streams-latency", "map and filter"),
+    (
+        "the stream platform's latency with exactly-once results",
+        "streams-latency",
+        "map and filter",
+    ),
 ]
