@@ -390,7 +390,7 @@ def test_an_invalid_flush_is_not_logged_as_a_change(node, way):
 
 
 def test_each_command_of_a_transaction_is_logged_with_its_own_outcome(node):
-    client = connect(node, token_of(node, "mixed", "--grant", "admin"))
+    client = connect(node, token_of(node, "batches", "--grant", "admin"))
     outcomes = {
         "FLUSHALL SOON": "refused",
         "FLUSHDB": "requested",
@@ -411,7 +411,7 @@ def test_each_command_of_a_transaction_is_logged_with_its_own_outcome(node):
         ("requested", ["flushdb", "config|resetstat", "client|unblock"]),
         ("refused", ["flushall", "client|no-evict", "flushdb", "client|kill"]),
     ):
-        assert audited(node, "mixed", outcome) == [
+        assert audited(node, "batches", outcome) == [
             f"resp {name} default in a transaction" for name in names
         ]
 
