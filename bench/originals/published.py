@@ -551,7 +551,7 @@ STREAMS = {
                 (1,),
             ),
             Row(
-                "recovery, exactly once; ours is the longest delay of a record, with a spare worker",
+                "recovery, exactly once; ours is a record's longest delay, with a spare worker",
                 "kafka_exact_recovery",
                 (10,),
             ),
