@@ -55,11 +55,13 @@ def test_a_stock_redis_client_sends_and_consumes(shared):
 
 @pytest.fixture
 def requests(monkeypatch):
-    """The last word of the path, and the port, of each request that a Python client sends."""
+    """The last word of the path, and the port, of each request that a Python client sends, except
+    for its health checks."""
     sent, request = [], _calls.Settings.request
 
     def note(settings, call, node):
-        sent.append((call.path.rpartition("/")[2], node.port))
+        if not call.is_probe:
+            sent.append((call.path.rpartition("/")[2], node.port))
         return request(settings, call, node)
 
     monkeypatch.setattr(_calls.Settings, "request", note)
