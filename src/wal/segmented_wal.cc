@@ -1312,7 +1312,7 @@ std::vector<std::string_view> Batch::seal(BatchHeader& header) {
   head_ = encode_header(header, HeaderCopy::kHead);
   tail_ = encode_header(header, HeaderCopy::kTail);
   std::vector<std::string_view> bytes;
-  bytes.reserve(chunks_.size() + 4);
+  bytes.reserve(chunks_.size() + 5);  // two headers, two directories, and the log's padding
   bytes.emplace_back(head_);
   if (!directory_.empty()) {
     bytes.emplace_back(directory_);
