@@ -42,7 +42,7 @@ VALKEY_ROWS = {
     "set_everysec": "SET, 50 clients, Valkey syncing once a second",
 }
 # The README shows these rows, and the worst of all.
-README_ROWS = ("set", "get", "set_cloud_disk")
+README_ROWS = ("set", "get", "set_spread", "set_cloud_disk")
 MEMORY_ROWS = [
     "string of 200 B",
     "list of 10 numbers",

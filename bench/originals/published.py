@@ -590,14 +590,14 @@ README_ROWS = [
         "Tasks submitted per second",
         "",
         ("coordinator-rate", "submit a task", 3),
-        "50 clients; the document names no number",
+        "50 clients; the document does not say how many it had",
     ),
     (
         "Stream platform",
         "Records per second, exactly once",
         "",
         ("streams-rate", "records a second", "simple"),
-        "One worker reads a backlog; the document's figure is an example",
+        "One worker reads a backlog; the document's figure is from a sample report",
     ),
 ]
 # The README names each of these rows if Quorate misses one of its figures.
