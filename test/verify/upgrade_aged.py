@@ -48,6 +48,8 @@ def python_client_of(server):
     spec = importlib.util.spec_from_file_location("previous_quorate", source)
     sys.modules[spec.name] = library = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(library)
+    # These are the names in 0.4.0.
+    library.Queue.produce, library.Queue.consume = library.Queue.send, library.Queue.receive
     return library
 
 
