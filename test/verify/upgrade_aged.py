@@ -205,13 +205,14 @@ class Users:
         "DEL mine:a": {"writer", "careful"},
         "EVAL return(redis.call('get','mine:a')) 0": {"reader", "writer", "careful"},
         "EVAL return(redis.call('del','mine:a')) 0": {"writer", "careful"},
-        "SORT mine:a": {"writer"},
+        "SORT mine:a": {"reader", "writer"},
         "ACL USERS": set(),
     }
 
     def __init__(self, connection):
         for name, rules in self.RULES.items():
             connection.call("ACL", "SETUSER", name, "on", f">password-of-{name}", *rules.split())
+        self.check_stored(connection)
 
     def check_stored(self, connection):
         logins = {
