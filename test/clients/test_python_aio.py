@@ -192,7 +192,7 @@ def test_the_async_client_supports_locks_and_elections(shared):
 
 def test_a_large_gather_uses_a_bounded_number_of_connections(shared):
     async def work():
-        async with connect(shared, timeout=100) as db:
+        async with aio.Client(nodes_of(shared)[:1], timeout=100) as db:  # no other node is checked
             before = len(os.listdir("/proc/self/fd"))
             numbers = asyncio.gather(*(db.increment("gather") for _ in range(500)))
             peak = 0

@@ -8,6 +8,7 @@ import random
 import secrets
 import socket
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -126,6 +127,32 @@ def test_the_first_call_does_not_wait_for_silent_addresses(shared, connect, monk
         silent = [f"127.0.0.1:{listener.getsockname()[1]}" for listener in (first, second)]
         db, finish = connect([*silent, nodes_of(shared)[0]], attempt_timeout=120)
         finish(db.put("first", "1"))
+
+
+def test_concurrent_first_calls_check_each_address_at_most_once(shared, monkeypatch):
+    checked, request = [], _calls.Settings.request
+
+    def note(settings, call, node):
+        checked.extend([node] * call.is_probe)
+        return request(settings, call, node)
+
+    async def get_all():
+        async with quorate.aio.Client(nodes, **patient) as db:
+            await asyncio.gather(*(db.get("none") for _ in range(20)))
+
+    def get_from_threads():
+        with ThreadPoolExecutor(20) as callers, quorate.Client(nodes, **patient) as db:
+            list(callers.map(db.get, ["none"] * 20))
+
+    monkeypatch.setattr(_calls.Settings, "request", note)
+    monkeypatch.setattr(_health, "monitor_of", lambda *_: None)  # a slow call would check its node
+    patient = {"timeout": 120, "attempt_timeout": 120}
+    for run in (lambda: asyncio.run(get_all()), get_from_threads):
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            nodes = [f"127.0.0.1:{silent.getsockname()[1]}", nodes_of(shared)[0]]
+            checked.clear()
+            run()
+        assert [node.port for node in checked].count(shared.nodes[1].http) == 1
 
 
 def test_a_first_node_that_responds_within_its_head_start_is_the_only_one_checked():

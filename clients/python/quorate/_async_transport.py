@@ -116,6 +116,7 @@ class Transport:
         self._streams: set[Connection] = set()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._slots = asyncio.Semaphore(_CONNECTIONS_MAX)
+        self._first_checks = asyncio.Lock()  # one call runs them, and the others wait for it
         self._closed = False
         self.close_count = 0
         self._background: set[asyncio.Task[object]] = set()
@@ -162,6 +163,7 @@ class Transport:
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
             self._loop, self._slots = loop, asyncio.Semaphore(_CONNECTIONS_MAX)
+            self._first_checks = asyncio.Lock()
             while self._idle:
                 self._idle.pop().close()
 
@@ -340,14 +342,16 @@ class Transport:
         async def check(node: Node) -> None:
             results.put_nowait((node, await self._probe(node, _health.check_of(self._route))))
 
-        while self._route.awaits_first_node:
-            nodes, seconds = checks.next_step()
-            for node in nodes:
-                self._start_in_background(check(node))
-            try:
-                checks.record(*await asyncio.wait_for(results.get(), seconds))
-            except TimeoutError:
-                checks.record_timeout()
+        self._use_running_loop()
+        async with self._first_checks:
+            while self._route.awaits_first_node:
+                nodes, seconds = checks.next_step()
+                for node in nodes:
+                    self._start_in_background(check(node))
+                try:
+                    checks.record(*await asyncio.wait_for(results.get(), seconds))
+                except TimeoutError:
+                    checks.record_timeout()
 
     def _check_avoided_nodes(self) -> None:
         """The checks run in the background, so that a silent node delays no call."""

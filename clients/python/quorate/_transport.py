@@ -64,6 +64,7 @@ class Transport:
         self._settings, self._route = settings, Route(settings.nodes, settings.may_discover)
         self._idle: list[Connection] = []  # oldest first; append() and remove() are atomic
         self._streams: set[Connection] = set()
+        self._first_checks = threading.Lock()  # one call runs them, and the others wait for it
         self._closed = False
         self.close_count = 0
         _TRANSPORTS.add(self)
@@ -85,6 +86,7 @@ class Transport:
     def drop_inherited_connections(self) -> None:
         """A forked child would read its parent's responses, or end its parent's watches."""
         self._streams.clear()
+        self._first_checks = threading.Lock()  # its holder does not exist in the child
         self.close_idle_connections()
 
     def send[T](self, call: Call[T], timeout: float | None = None) -> T:
@@ -287,14 +289,15 @@ class Transport:
         def check(node: Node) -> None:
             results.put((node, self._probe(node, _health.check_of(self._route))))
 
-        while self._route.awaits_first_node:
-            nodes, seconds = checks.next_step()
-            for node in nodes:
-                threading.Thread(target=check, args=(node,), daemon=True).start()
-            try:
-                checks.record(*results.get(timeout=seconds))
-            except queue.Empty:
-                checks.record_timeout()
+        with self._first_checks:
+            while self._route.awaits_first_node:
+                nodes, seconds = checks.next_step()
+                for node in nodes:
+                    threading.Thread(target=check, args=(node,), daemon=True).start()
+                try:
+                    checks.record(*results.get(timeout=seconds))
+                except queue.Empty:
+                    checks.record_timeout()
 
     def _check_avoided_nodes(self) -> None:
         """The checks run in the background, so that a silent node delays no call."""
