@@ -67,10 +67,15 @@ LoadClient::LoadClient(LoadDriver& driver, size_t home_node, ClientDialect diale
       node_(home_node) {}
 
 Async<std::optional<std::string_view>> LoadClient::call(LoadRequest request) {
-  select_node(request);
-  if (connections_[node_] == nullptr || !connection().is_open()) {
-    if (!co_await connect()) {
-      co_await recover(connection().close_reason(), false);
+  // A request that has not been sent goes to the next node. Callers do not repeat every request,
+  // and without its acknowledgement, a message would return whenever a dead node is tried again.
+  for (size_t attempts = 1;; ++attempts) {
+    select_node(request);
+    if ((connections_[node_] != nullptr && connection().is_open()) || co_await connect()) {
+      break;
+    }
+    co_await recover(connection().close_reason(), false);
+    if (attempts == connections_.size() || request.bytes.empty()) {
       co_return std::nullopt;
     }
   }

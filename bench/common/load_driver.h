@@ -57,8 +57,9 @@ class LoadClient {
  public:
   LoadClient(LoadDriver& driver, size_t home_node, ClientDialect dialect);
 
-  // Makes one attempt, and returns the response, which is valid until the next call. A failure is
-  // counted and returns nothing, after a short pause. The next attempt then goes to another node.
+  // Sends the request at most once, to the first node that accepts a connection. Returns the
+  // response, which is valid until the next call. A failure is counted and returns nothing, after a
+  // short pause. The next attempt then goes to another node.
   Async<std::optional<std::string_view>> call(LoadRequest request);
   // Repeats a request that is safe to repeat until it succeeds.
   Async<std::string_view> call_until_ok(LoadRequest request);
