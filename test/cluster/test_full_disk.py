@@ -128,8 +128,8 @@ def test_one_nearly_full_disk_stops_no_writes(directory, small_disks, keep):
             client = clients[number % 3]
             assert not is_refused(client, f"key-{number}")
             client.delete(f"key-{number}")
-            if number % 20 == 0:
-                wait_until(lambda: shutil.disk_usage(disk).free > 2 << 20)
+            # On a fast host, the writes would fill the disk between two compactions.
+            wait_until(lambda: shutil.disk_usage(disk).free > 2 << 20)
         cluster.wait_healthy()
         keep(cluster)
 
