@@ -152,14 +152,14 @@ def calibration_outliers(steps, figure, factor):
     }
 
 
-def deviations(steps):
+def deviations(steps, facts=EQUAL_FACTS):
     """Returns the reason for each step that does not belong with most of the others."""
     reasons = {name: "it has no calibration" for name in steps if "calibration" not in steps[name]}
 
     def remaining():
         return {name: step for name, step in steps.items() if name not in reasons}
 
-    for fact in EQUAL_FACTS:
+    for fact in facts:
         counts = collections.Counter(step[fact] for step in remaining().values())
         usual = max(counts, key=counts.get, default=None)
         reasons |= {
@@ -187,8 +187,10 @@ def write_steps(path, steps):
 
 
 def readme_deviations():
-    """Each file is written by its own command, so only a test can refuse this mixture."""
-    return deviations(read_steps(ORIGINALS) | read_steps(COMPARISONS))
+    """Each file is written by its own command, so only a test can refuse this mixture. The two
+    have different loads, so one may be quick and the other full."""
+    facts = [fact for fact in EQUAL_FACTS if fact != "size"]
+    return deviations(read_steps(ORIGINALS) | read_steps(COMPARISONS), facts)
 
 
 def warn_if_readme_is_mixed():
