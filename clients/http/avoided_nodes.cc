@@ -1,39 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "clients/http/avoided_nodes.h"
 
-#include <algorithm>
-#include <ranges>
-
 #include "env/thread.h"
 
 namespace quorate::client {
 namespace {
 
 constexpr std::chrono::seconds kAvoidedNodeCheckInterval(2);
-// Without it, the choice among healthy nodes would be random, and every program would connect to
-// all of them.
-constexpr std::chrono::milliseconds kFirstNodeHeadStart(50);
 
 }  // namespace
 
 void AvoidedNodes::await_first_node(const std::vector<std::string>& nodes, const Check& check,
                                     std::chrono::nanoseconds timeout) {
   std::call_once(first_checks_once_, [&] {
-    const Clock::time_point deadline = Clock::now() + timeout;
-    const auto is_decided = [this] {
-      return has_first_response_ || failed_first_checks_ == first_checks_.size();
-    };
     std::unique_lock lock(mutex_);
-    start_first_check(nodes.front(), check);
-    first_check_finished_.wait_until(lock, std::min(deadline, Clock::now() + kFirstNodeHeadStart),
-                                     is_decided);
-    if (has_first_response_) {
-      return;
-    }
-    for (const std::string& node : nodes | std::views::drop(1)) {
+    for (const std::string& node : nodes) {
       start_first_check(node, check);
     }
-    first_check_finished_.wait_until(lock, deadline, is_decided);
+    first_check_finished_.wait_for(lock, timeout, [this] {
+      return has_first_response_ || failed_first_checks_ == first_checks_.size();
+    });
   });
 }
 

@@ -20,9 +20,8 @@ class AvoidedNodes {
   // Returns true if the node has responded. It runs on its own thread, and may outlive its caller.
   using Check = std::function<bool(const std::string& node, const std::stop_token& stop)>;
 
-  // Waits until one of `nodes` has responded, or all checks have failed, but at most for `timeout`.
-  // The first node has a short head start. If it does not respond in that time, all the others are
-  // checked together, and each node is avoided until it responds. Only the first call checks.
+  // Checks all `nodes` at once, and waits until one has responded or all checks have failed, but at
+  // most for `timeout`. Each node is avoided until it responds. Only the first call checks.
   void await_first_node(const std::vector<std::string>& nodes, const Check& check,
                         std::chrono::nanoseconds timeout);
   void add(const std::string& node);

@@ -5,6 +5,7 @@
 #include <boost/asio/connect.hpp>
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/ip/tcp.hpp>
+#include <boost/asio/post.hpp>
 #include <boost/asio/ssl/context.hpp>
 #include <boost/asio/ssl/error.hpp>
 #include <boost/asio/ssl/stream.hpp>
@@ -122,6 +123,10 @@ class SocketConnection : public Connection {
         stream_(loop_, std::forward<Args>(args)...) {}
 
   [[nodiscard]] bool is_reusable() const override { return connected_; }
+
+  void abort() override {
+    asio::post(loop_, [this] { beast::get_lowest_layer(stream_).close(); });
+  }
 
   [[nodiscard]] SendOutcome attempt(const HttpRequest& request, Duration timeout,
                                     const OnChunk* on_chunk) override {
@@ -327,6 +332,7 @@ class FailedConnection final : public Connection {
     outcome.error_message = error_message_;
     return outcome;
   }
+  void abort() override {}
   [[nodiscard]] bool is_reusable() const override { return false; }
 
  private:

@@ -38,6 +38,8 @@ class Connection {
   void set_keep_waiting(std::function<bool()> keep_waiting) {
     keep_waiting_ = std::move(keep_waiting);
   }
+  // Makes the current attempt fail at once, or else the next one. Any thread may call it.
+  virtual void abort() = 0;
   // Returns true if the connection was kept open after the last response. The server may have
   // closed it since, which only the next attempt reveals.
   [[nodiscard]] virtual bool is_reusable() const = 0;

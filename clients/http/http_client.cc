@@ -189,7 +189,7 @@ AvoidedNodes::Check first_check_of(Options options, std::string cluster_id) {
   options.discovery = nullptr;  // a thread must not own the object that joins it
   return [options, cluster_id](const std::string& node, const std::stop_token& stop) {
     const std::unique_ptr<Connection> connection = make_connection(options, node);
-    connection->set_keep_waiting([&stop] { return !stop.stop_requested(); });
+    const std::stop_callback on_stop(stop, [&connection] { connection->abort(); });
     return check_health(*connection, cluster_id, kHealthCheckTimeout) != NodeHealth::kSilent;
   };
 }

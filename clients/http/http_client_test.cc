@@ -13,6 +13,7 @@
 #include <string>
 #include <thread>
 
+#include "clients/http/connection.h"
 #include "clients/http/node_discovery.h"
 #include "testing/listener.h"
 
@@ -65,6 +66,21 @@ TEST(http_client, the_first_call_does_not_wait_for_the_checks_of_silent_nodes) {
   avoided.await_first_node({"first", "second", "healthy"}, check, kForever);
   EXPECT_TRUE(avoided.contains("first") && avoided.contains("second"));
   EXPECT_FALSE(avoided.contains("healthy"));
+}
+
+// Nothing else would end this attempt. A program's exit waits for its first checks.
+TEST(http_client, another_thread_can_abort_an_attempt_at_a_silent_node) {
+  const testing::LoopbackListener silent;
+  const std::unique_ptr<Connection> connection = make_connection({}, silent.address);
+  int accepted = -1;
+  std::thread other([&] {
+    accepted = accept_request(silent);
+    connection->abort();
+  });
+  const SendOutcome outcome = connection->attempt({.target = "/readyz"}, Duration::seconds(86'400));
+  other.join();
+  close(accepted);
+  EXPECT_EQ(outcome.progress, SendProgress::kSent);
 }
 
 // A Redis port is a permanent error of one address, like a wrong certificate.

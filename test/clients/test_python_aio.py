@@ -190,16 +190,36 @@ def test_the_async_client_supports_locks_and_elections(shared):
     run(work())
 
 
-def test_a_large_gather_uses_a_bounded_number_of_connections(shared):
+@pytest.mark.parametrize("key", ["a", "b", "c", "d"])  # in all groups, so at different leaders
+def test_a_large_gather_uses_a_bounded_number_of_connections(shared, key):
     async def work():
-        async with aio.Client(nodes_of(shared)[:1], timeout=100) as db:  # no other node is checked
+        async with connect(shared, timeout=100) as db:
             before = len(os.listdir("/proc/self/fd"))
-            numbers = asyncio.gather(*(db.increment("gather") for _ in range(500)))
+            numbers = asyncio.gather(*(db.increment(f"{{{key}}}gather") for _ in range(500)))
             peak = 0
             while not numbers.done():
                 peak = max(peak, len(os.listdir("/proc/self/fd")) - before)
                 await asyncio.sleep(0)
             assert sorted(await numbers) == list(range(1, 501)) and peak <= 64
+
+    run(work())
+
+
+def test_slow_calls_share_the_checks_of_their_node(shared):
+    async def work():
+        async with connect(shared, timeout=100, attempt_timeout=100) as db:
+            before, peak = len(os.listdir("/proc/self/fd")), 0
+            for node in shared.nodes.values():
+                node.pause()
+            try:
+                reads = asyncio.gather(*(db.get("none") for _ in range(100)))
+                for _ in range(50):
+                    await asyncio.sleep(0.05)
+                    peak = max(peak, len(os.listdir("/proc/self/fd")) - before)
+            finally:
+                for node in shared.nodes.values():
+                    node.resume()
+            assert await reads == [None] * 100 and peak <= 64
 
     run(work())
 

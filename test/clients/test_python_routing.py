@@ -155,14 +155,17 @@ def test_concurrent_first_calls_check_each_address_at_most_once(shared, monkeypa
         assert [node.port for node in checked].count(shared.nodes[1].http) == 1
 
 
-def test_a_first_node_that_responds_within_its_head_start_is_the_only_one_checked():
-    first, _ = nodes = [Node("a", port) for port in (1, 2)]
+def test_the_first_response_decides_and_a_late_one_makes_its_node_usable():
+    slow, silent, fast = nodes = [Node("a", port) for port in (1, 2, 3)]
     route = Route(nodes)
     checks = _health.FirstChecks(route, 10)
-    assert checks.next_step()[0] == [first]
-    checks.record(first, Response(200, b""))
-    assert not route.awaits_first_node and route.node == first
-    assert not Route([first]).awaits_first_node
+    assert checks.nodes == nodes
+    assert checks.record(fast, Response(200, b""))
+    assert not route.awaits_first_node and not route.has_usable_alternative(fast)
+    checks.record(slow, Response(200, b""))
+    assert route.node == fast and route.alternatives(fast) == [slow, silent]
+    assert route.has_usable_alternative(fast)
+    assert not Route([slow]).awaits_first_node
 
 
 def test_a_call_fails_over_to_a_discovered_node(cluster, attempts, connect):

@@ -26,9 +26,12 @@ from ._errors import Unavailable
 from ._http import Reader, Response
 from ._nodes import Node, Route
 
-# Further calls wait for a connection, so that a large gather() does not use up the descriptors of
-# the process. Waits and watches do not count, because they could delay the calls that end them.
+# The limit keeps a large gather() from using up the descriptors of the process. Waits and watches
+# do not count, because they could delay the calls that end them.
 _CONNECTIONS_MAX = 64
+# Further calls wait. The other connections allow a check of each of nine nodes, and a changing mix
+# of leaders: if all were in use, most calls would have to replace a connection to another node.
+_CALLS_MAX = 54
 # Backpressure: reading pauses when this many bytes are buffered.
 _BUFFER_BYTES_MAX = 1 << 20
 
@@ -113,10 +116,12 @@ class Transport:
     def __init__(self, settings: Settings) -> None:
         self._settings, self._route = settings, Route(settings.nodes, settings.may_discover)
         self._idle: list[Connection] = []  # oldest first
+        self._active: set[Call[Any]] = set()  # the calls that count against _CONNECTIONS_MAX
         self._streams: set[Connection] = set()
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._slots = asyncio.Semaphore(_CONNECTIONS_MAX)
+        self._slots = asyncio.Semaphore(_CALLS_MAX)
         self._first_checks = asyncio.Lock()  # one call runs them, and the others wait for it
+        self._checks: dict[Node, asyncio.Task[Response | None]] = {}  # the last of each node
         self._closed = False
         self.close_count = 0
         self._background: set[asyncio.Task[object]] = set()
@@ -139,7 +144,7 @@ class Transport:
         """A forked child must not even close them. It shares the parent's epoll instance, from
         which that would remove them."""
         _INHERITED.extend([*self._idle, *self._streams])
-        self._idle, self._streams, self._background = [], set(), set()
+        self._idle, self._active, self._streams, self._background = [], set(), set(), set()
 
     async def send[T](self, call: Call[T], timeout: float | None = None) -> T:
         """Returns the result. Raises the server's error, Unavailable or UnknownOutcome."""
@@ -162,8 +167,8 @@ class Transport:
         """A program may call asyncio.run() more than once."""
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
-            self._loop, self._slots = loop, asyncio.Semaphore(_CONNECTIONS_MAX)
-            self._first_checks = asyncio.Lock()
+            self._loop, self._slots = loop, asyncio.Semaphore(_CALLS_MAX)
+            self._first_checks, self._checks = asyncio.Lock(), {}
             while self._idle:
                 self._idle.pop().close()
 
@@ -229,6 +234,15 @@ class Transport:
             connection.close()
 
     async def _attempt(self, node: Node, call: Call[Any], timeout: float) -> Response:
+        if not call.may_wait:
+            self._active.add(call)
+        try:
+            return await self._exchange_with(node, call, timeout)
+        finally:
+            self._active.discard(call)
+            self._close_excess_connections()
+
+    async def _exchange_with(self, node: Node, call: Call[Any], timeout: float) -> Response:
         connection = self._idle_connection(node)
         if connection is not None:
             try:
@@ -238,6 +252,8 @@ class Transport:
                     raise
                 call.note_loss(lost)
                 call.may_split = False
+        if self._close_excess_connections():
+            await asyncio.sleep(0)  # the event loop closes their sockets
         # The server may have closed the idle connection, so try a new one. This is safe, because
         # the call is a read or has an idempotency key.
         return await self._exchange(await self._connect(node, timeout), call, timeout)
@@ -251,6 +267,13 @@ class Transport:
                     return connection
                 connection.close()
         return None
+
+    def _close_excess_connections(self) -> bool:
+        """Closes the oldest idle connections beyond the limit. Returns True if there were any."""
+        excess = min(len(self._idle), len(self._idle) + len(self._active) - _CONNECTIONS_MAX)
+        for _ in range(excess):
+            self._idle.pop(0).close()
+        return excess > 0
 
     def _close_idle_connections_to(self, node: Node) -> None:
         while (connection := self._idle_connection(node)) is not None:
@@ -292,8 +315,6 @@ class Transport:
         finally:
             if is_clean and not self._closed:
                 self._idle.append(connection)
-                if len(self._idle) > _CONNECTIONS_MAX:
-                    self._idle.pop(0).close()
             else:
                 connection.close()
 
@@ -315,16 +336,26 @@ class Transport:
     ) -> bool:
         if not monitor.should_check():
             return False
-        other = monitor.record(await self._probe(node, _health.check_of(self._route)))
+        other = monitor.record(await self._check(node))
         timeout = _health.check_timeout(deadline)
         return (other is not None and await self._is_ready(other, timeout)) or monitor.is_dead()
 
     async def _is_ready(self, node: Node, timeout: float = _health.CHECK_TIMEOUT) -> bool:
         """Checks a node, and stops avoiding it if it is ready."""
-        response = await self._probe(node, _health.check_of(self._route), timeout)
+        response = await self._check(node, timeout)
         if is_ready := _health.is_ready(response):
             self._route.restore(node)
         return is_ready
+
+    async def _check(self, node: Node, timeout: float | None = None) -> Response | None:
+        """Concurrent checks of a node share one request, so that slow calls do not double the
+        number of connections."""
+        task = self._checks.get(node)
+        if task is None or task.done():
+            probe = self._probe(node, _health.check_of(self._route))
+            task = self._checks[node] = self._start_in_background(probe)
+        await asyncio.wait([task], timeout=timeout)
+        return task.result() if task.done() and not task.cancelled() else None
 
     async def _probe(
         self, node: Node, call: Call[Any], timeout: float = _health.CHECK_TIMEOUT
@@ -336,32 +367,31 @@ class Transport:
             return None
 
     async def _await_first_node(self, call_timeout: float) -> None:
-        checks = _health.FirstChecks(self._route, call_timeout)
-        results: asyncio.Queue[tuple[Node, Response | None]] = asyncio.Queue()
-
         async def check(node: Node) -> None:
-            results.put_nowait((node, await self._probe(node, _health.check_of(self._route))))
+            if checks.record(node, await self._check(node)):
+                is_decided.set()
 
         self._use_running_loop()
         async with self._first_checks:
-            while self._route.awaits_first_node:
-                nodes, seconds = checks.next_step()
-                for node in nodes:
-                    self._start_in_background(check(node))
-                try:
-                    checks.record(*await asyncio.wait_for(results.get(), seconds))
-                except TimeoutError:
-                    checks.record_timeout()
+            if not self._route.awaits_first_node:
+                return
+            checks, is_decided = _health.FirstChecks(self._route, call_timeout), asyncio.Event()
+            for node in checks.nodes:
+                self._start_in_background(check(node))
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(is_decided.wait(), checks.timeout)
+            checks.finish()
 
     def _check_avoided_nodes(self) -> None:
         """The checks run in the background, so that a silent node delays no call."""
         for node in self._route.claim_checks():
             self._start_in_background(self._is_ready(node))
 
-    def _start_in_background(self, work: Coroutine[Any, Any, object]) -> None:
+    def _start_in_background[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work)
         self._background.add(task)
         task.add_done_callback(self._background.discard)
+        return task
 
     def _note_leader(self, call: Call[Any], response: Response) -> None:
         """The search runs in the background, so that an unresponsive node delays no call."""

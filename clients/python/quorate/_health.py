@@ -15,9 +15,6 @@ from ._http import Response
 from ._nodes import Node, Route, advertised_nodes
 
 CHECK_TIMEOUT = 1.0  # seconds
-# Without a head start for the first node, the choice among healthy nodes would be random, and every
-# client would connect to all of them.
-_HEAD_START = 0.05  # seconds
 # The connect timeout, including TLS, while there is another node to try.
 _CONNECT_TIMEOUT = 2.0
 # A call that is sent once, or a watch, leaves a node that has not responded to this many checks.
@@ -79,33 +76,28 @@ def connect_timeout(route: Route, node: Node, attempt_timeout: float) -> float:
 
 
 class FirstChecks:
-    """Chooses the node for the first call, so that it is not sent to a silent address. If the first
-    node does not respond within its head start, all others are checked together, and the first
-    response wins. The transport runs the checks in the background while `awaits_first_node`."""
+    """Chooses the node for the first call, so that it is not sent to a silent address. The
+    transport checks all configured nodes at once, in the background, and the first response wins.
+    Each node is avoided until it responds."""
 
     def __init__(self, route: Route, call_timeout: float) -> None:
-        self._route, self._started, self._failures = route, 0, 0
-        self._deadline = time.monotonic() + min(CHECK_TIMEOUT, call_timeout / 4)
+        self.timeout = max(min(CHECK_TIMEOUT, call_timeout / 4), 0)
+        self._route, self._pending = route, set(route.configured)
+        self.nodes = list(dict.fromkeys(route.configured))
+        for node in self.nodes:
+            route.avoid(node)
 
-    def next_step(self) -> tuple[list[Node], float]:
-        """Returns the nodes to check now, and for how many seconds to wait for any result."""
-        nodes, left = self._route.configured, max(self._deadline - time.monotonic(), 0)
-        if self._started == 0:
-            self._started = 1
-            return nodes[:1], min(_HEAD_START, left)
-        due, self._started = nodes[self._started :], len(nodes)
-        return due, left
-
-    def record(self, node: Node, response: Response | None) -> None:
-        self._failures += response is None
+    def record(self, node: Node, response: Response | None) -> bool:
+        """Returns True if the first call need not wait for the remaining checks."""
+        self._pending.discard(node)
         if response is not None:
+            self._route.restore(node)
             self._route.begin_at(node)
-        elif self._failures == len(self._route.configured):
-            self._route.begin_at(self._route.node)
+        return response is not None or not self._pending
 
-    def record_timeout(self) -> None:
-        if self._started > 1:
-            self._route.begin_at(self._route.node)
+    def finish(self) -> None:
+        """If no node has responded, calls begin at the first one."""
+        self._route.begin_at(self._route.node)
 
 
 class HealthMonitor:

@@ -90,8 +90,6 @@ class Route:
         """Ends the wait for the first node, unless another thread has already done so."""
         if not self.awaits_first_node:
             return
-        if node != self.node:
-            self.avoid(self.node)
         self._position, self.node = self._nodes.index(node), node
         self.awaits_first_node = False
 

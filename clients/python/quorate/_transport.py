@@ -3,7 +3,6 @@
 
 import contextlib
 import os
-import queue
 import selectors
 import socket
 import ssl
@@ -283,21 +282,18 @@ class Transport:
             return None
 
     def _await_first_node(self, call_timeout: float) -> None:
-        checks = _health.FirstChecks(self._route, call_timeout)
-        results: queue.SimpleQueue[tuple[Node, Response | None]] = queue.SimpleQueue()
-
         def check(node: Node) -> None:
-            results.put((node, self._probe(node, _health.check_of(self._route))))
+            if checks.record(node, self._probe(node, _health.check_of(self._route))):
+                is_decided.set()
 
         with self._first_checks:
-            while self._route.awaits_first_node:
-                nodes, seconds = checks.next_step()
-                for node in nodes:
-                    threading.Thread(target=check, args=(node,), daemon=True).start()
-                try:
-                    checks.record(*results.get(timeout=seconds))
-                except queue.Empty:
-                    checks.record_timeout()
+            if not self._route.awaits_first_node:
+                return
+            checks, is_decided = _health.FirstChecks(self._route, call_timeout), threading.Event()
+            for node in checks.nodes:
+                threading.Thread(target=check, args=(node,), daemon=True).start()
+            is_decided.wait(checks.timeout)
+            checks.finish()
 
     def _check_avoided_nodes(self) -> None:
         """The checks run in the background, so that a silent node delays no call."""
