@@ -576,7 +576,7 @@ def test_the_local_flink_accepts_no_upload_from_a_web_page(site, tmp_path):
             headers={"Origin": "https://attacker.example"},
             timeout=WITHIN,
         )
-        assert response.status_code == 404
+        assert response.status_code == 400 and "POST request not allowed" in response.text
         allowed = httpx.get(f"http://127.0.0.1:{local.rest}/overview", timeout=WITHIN).headers
         assert allowed["Access-Control-Allow-Origin"] != "*"
 
