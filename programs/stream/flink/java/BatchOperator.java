@@ -47,11 +47,16 @@ final class BatchOperator<T> extends AbstractUdfStreamOperator<T, AsyncFunction<
   }
 
   private static final long serialVersionUID = 1;
-  private static final int LINGER_MILLIS = 10;
+  /**
+   * An incomplete batch waits for more rows in two steps. The task may spend all of the first one
+   * on work that has piled up during a slow call, and would then evaluate each row alone.
+   */
+  private static final int LINGER_STEPS = 2;
+  private static final int LINGER_STEP_MILLIS = 5;
 
   private transient List<Request<T>> requests;
   private transient BatchCall call;  // null until a row has had to wait
-  private transient boolean hasTimer;
+  private transient long batchNumber;
 
   BatchOperator(AsyncFunction<T, T> join) {
     super(join);
@@ -73,13 +78,23 @@ final class BatchOperator<T> extends AbstractUdfStreamOperator<T, AsyncFunction<
     }
     if (call == null || call.isFull() || requests.size() == Columns.BATCH_ROWS_MAX) {
       flush();
-    } else if (!hasTimer) {
-      hasTimer = true;
-      getProcessingTimeService().registerTimer(System.currentTimeMillis() + LINGER_MILLIS, now -> {
-        hasTimer = false;
-        flush();
-      });
+    } else if (requests.size() == 1) {
+      linger(batchNumber, LINGER_STEPS);
     }
+  }
+
+  private void linger(long batch, int steps) {
+    long due = System.currentTimeMillis() + LINGER_STEP_MILLIS;
+    getProcessingTimeService().registerTimer(due, now -> {
+      if (batch != batchNumber) {
+        return;
+      }
+      if (steps > 1) {
+        linger(batch, steps - 1);
+      } else {
+        flush();
+      }
+    });
   }
 
   private void flush() throws Exception {
@@ -92,6 +107,7 @@ final class BatchOperator<T> extends AbstractUdfStreamOperator<T, AsyncFunction<
       }
     }
     requests.clear();
+    batchNumber++;
   }
 
   @Override
