@@ -469,8 +469,16 @@ def test_a_file_sink_is_exact_if_a_failure_follows_the_end_of_its_input(site):
         size = sum(path.stat().st_size for path in sink.glob("*"))
         return size >= copies * source.stat().st_size or numbers_in(sink)
 
+    def has_restarted():  # until then, Flink refuses a savepoint
+        return all(
+            task["status"] == "FINISHED"
+            or (task["status"] == "RUNNING" and task["start-time"] >= killed_at)
+            for task in site.flink.ask(job)["vertices"]
+        )
+
     job = site.job_of(name)
     assert site.wait(name, lambda: has_written(1))
+    killed_at = time.time() * 1000
     for manager in list(site.flink.managers):
         site.flink.replace_manager(manager)
     if numbers_in(sink):
@@ -480,7 +488,7 @@ def test_a_file_sink_is_exact_if_a_failure_follows_the_end_of_its_input(site):
             one["status"] == "COMPLETED" and one["latest_ack_timestamp"] <= seen_at
             for one in site.flink.ask(job + "/checkpoints")["history"]
         )
-    assert site.wait(name, lambda: has_written(2))
+    assert site.wait(name, lambda: has_written(2) and has_restarted())
     site.cancel(name)
     assert numbers_in(sink) == [1, 2]
 
