@@ -465,20 +465,23 @@ def test_a_file_sink_is_exact_if_a_failure_follows_the_end_of_its_input(site):
         "1h",
     )
 
-    def has_written(copies):  # also counts the hidden files
-        size = sum(path.stat().st_size for path in sink.glob("*"))
-        return size >= copies * source.stat().st_size or numbers_in(sink)
+    def has_written(since):
+        """Also counts hidden files. A restart writes one again if a checkpoint has it."""
+        return numbers_in(sink) or any(
+            file.st_size >= source.stat().st_size and file.st_mtime >= since
+            for file in map(pathlib.Path.stat, sink.glob("*"))
+        )
 
     def has_restarted():  # until then, Flink refuses a savepoint
         return all(
             task["status"] == "FINISHED"
-            or (task["status"] == "RUNNING" and task["start-time"] >= killed_at)
+            or (task["status"] == "RUNNING" and task["start-time"] >= killed_at * 1000)
             for task in site.flink.ask(job)["vertices"]
         )
 
     job = site.job_of(name)
-    assert site.wait(name, lambda: has_written(1))
-    killed_at = time.time() * 1000
+    assert site.wait(name, lambda: has_written(since=0))
+    killed_at = time.time()
     for manager in list(site.flink.managers):
         site.flink.replace_manager(manager)
     if numbers_in(sink):
@@ -488,7 +491,7 @@ def test_a_file_sink_is_exact_if_a_failure_follows_the_end_of_its_input(site):
             one["status"] == "COMPLETED" and one["latest_ack_timestamp"] <= seen_at
             for one in site.flink.ask(job + "/checkpoints")["history"]
         )
-    assert site.wait(name, lambda: has_written(2) and has_restarted())
+    assert site.wait(name, lambda: has_written(since=killed_at) and has_restarted())
     site.cancel(name)
     assert numbers_in(sink) == [1, 2]
 
