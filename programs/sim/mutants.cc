@@ -204,7 +204,7 @@ constexpr MutantSpec kMutants[] = {
     // Bugs in Redis commands: long commands that yield, speculative execution of scripts (called
     // "trials" in these names), and retries.
     {"reads_see_trials", "redis", 20, "a read sees the state of a paused or speculative command"},
-    {"trials_answer_without_a_lease", "redis_leases", 60,
+    {"trials_answer_without_a_lease", "redis_leases", 20,
      "a leader serves a read-only script without confirming its leadership"},
     {"stand_ins_are_other_requests", "redis", 20,
      "a retried script is not recognized if the first attempt was replicated as its effects"},

@@ -80,16 +80,13 @@ class Dataset:
 
     def check_reads(self, is_cold=False):
         """Each function of readers() returns the values with the numbers that it is paired with."""
-        # A value is read for the reply, and again if it returns to memory. A query is repeated
-        # after a few misses of the page cache, so before those it may also read cached values.
-        reads_per_value = 2 if is_cold else 3
         with self.connect() as client:
             for numbers, read in self.readers(client):
                 if is_cold:
                     drop_page_cache(self.node)
                 before = cold_reads(self.node)
                 assert read() == list(map(self.value, numbers))
-                assert cold_reads(self.node) - before <= reads_per_value * len(numbers) + 100
+                assert cold_reads(self.node) - before <= 2 * len(numbers) + 100
 
 
 class Strings(Dataset):
