@@ -397,7 +397,7 @@ void ClientCore::pool_connection(Request& request) {
 // Checks that the node on which a call is blocked is still alive.
 void ClientCore::probe(Request& blocking_request) {
   blocking_request.next_probe_at = now() + kLivenessProbeInterval;
-  send_probe(blocking_request.node, "PING", now() + kBlockingCallIdleTimeout,
+  send_probe(blocking_request.node, {"PING"}, now() + kBlockingCallIdleTimeout,
              [connection = blocking_request.connection](const ParsedReply& reply) {
                if (reply.ok()) {
                  connection->reset_read_timeout();
@@ -407,10 +407,10 @@ void ClientCore::probe(Request& blocking_request) {
 
 // ---- the health of nodes ------------------------------------------------------------------------
 
-void ClientCore::send_probe(size_t node, std::string_view command, Time deadline,
-                            UniqueFunction<void(ParsedReply)> done) {
+void ClientCore::send_probe(size_t node, const std::vector<std::string_view>& command,
+                            Time deadline, UniqueFunction<void(ParsedReply)> done) {
   const auto request = std::make_shared<Request>();
-  append_command({command}, request->bytes);
+  append_command(command, request->bytes);
   request->node = node;
   request->retry_policy = RetryPolicy::kNever;
   request->deadline = deadline;
@@ -425,12 +425,23 @@ void ClientCore::check_unhealthy_nodes() {
   health_checks_at_ = now() + kHealthCheckInterval;
   for (size_t node = 0; node < router_.nodes().size(); ++node) {
     if (!router_.is_healthy(node) && nodes_being_checked_.insert(node).second) {
-      send_probe(node, "HELLO", Time::max(), [this, node](const ParsedReply& reply) {
+      if (router_.awaits_first_node()) {
+        ask_for_cluster_id(node);
+      }
+      send_probe(node, {"HELLO"}, Time::max(), [this, node](const ParsedReply& reply) {
         nodes_being_checked_.erase(node);
         asio::post(loop_, [this, node, ok = is_healthy(reply)] { on_health_check(node, ok); });
       });
     }
   }
+}
+
+void ClientCore::ask_for_cluster_id(size_t seed) {
+  send_probe(seed, {"KV.SLOTS", "QUEUES"}, Time::max(), [this, seed](const ParsedReply& slots) {
+    if (slots.ok()) {
+      router_.identify(seed, *slots);
+    }
+  });
 }
 
 void ClientCore::on_health_check(size_t node, bool has_passed) {
@@ -450,7 +461,7 @@ void ClientCore::hold_until_earlier_calls_complete() {
     if (router_.is_healthy(node) && connections_[node] != nullptr &&
         connections_[node]->is_busy()) {
       ++pending_barriers_;
-      send_probe(node, "PING", Time::max(), [this](const ParsedReply&) {
+      send_probe(node, {"PING"}, Time::max(), [this](const ParsedReply&) {
         asio::post(loop_, [this] {
           --pending_barriers_;
           send_held();

@@ -93,9 +93,10 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   void sweep();
   void probe(Request& blocking_request);
   // Sends a command that is meant for one node, and is never retried.
-  void send_probe(size_t node, std::string_view command, Time deadline,
+  void send_probe(size_t node, const std::vector<std::string_view>& command, Time deadline,
                   UniqueFunction<void(ParsedReply)> done);
   void check_unhealthy_nodes();
+  void ask_for_cluster_id(size_t seed);
   void on_health_check(size_t node, bool has_passed);
   void hold_until_earlier_calls_complete();
   void request_slot_map(const std::vector<std::string_view>& command, int first_slot);

@@ -8,6 +8,9 @@
 namespace quorate::wire {
 namespace {
 
+// In a slot map, the id of each node begins with that of its cluster.
+constexpr size_t kClusterIdDigits = 16;
+
 bool is_slot(const Reply& reply) {
   return reply.kind == Reply::Kind::kInteger && reply.integer >= 0 &&
          reply.integer < static_cast<int64_t>(kSlots);
@@ -32,7 +35,8 @@ Router::Router(std::vector<Address> seeds, Discovery discovery)
     : nodes_(std::move(seeds)),
       health_(nodes_.size(), nodes_.size() == 1 ? Health::kHealthy : Health::kUnknown),
       seed_count_(nodes_.size()),
-      discovery_(discovery) {}
+      discovery_(discovery),
+      first_checks_(seed_count_ == 1 ? 0 : seed_count_) {}
 
 bool Router::update_slots(const Reply& slots, int first_slot) {
   if (slots.kind != Reply::Kind::kArray || slots.items.empty() ||
@@ -105,13 +109,34 @@ void Router::avoid(size_t node) {
   if (is_healthy(node) || !is_discovered(node)) {
     health_[node] = Health::kFailed;
   }
+  record_first_check(node, client::FirstCheck::State::kFailed);
+}
+
+void Router::restore(size_t node) {
+  health_[node] = Health::kHealthy;
+  record_first_check(node, client::FirstCheck::State::kPassed);
+}
+
+void Router::identify(size_t seed, const Reply& slots) {
+  if (seed >= first_checks_.size() || slots.items.empty() || !is_range(slots.items.front())) {
+    return;
+  }
+  if (const Reply& leader = slots.items.front().items[2]; leader.items.size() > 2) {
+    first_checks_[seed].cluster_id = leader.items[2].text.substr(0, kClusterIdDigits);
+  }
+}
+
+void Router::record_first_check(size_t node, client::FirstCheck::State state) {
+  if (node >= first_checks_.size()) {
+    return;
+  }
+  first_checks_[node].state = state;
+  if (const std::optional<size_t> chosen = client::choose_first_node(first_checks_)) {
+    default_node_ = next_node_ = *chosen;
+    first_checks_.clear();
+  }
 }
 
 bool Router::has_healthy_node() const { return std::ranges::contains(health_, Health::kHealthy); }
-
-bool Router::awaits_first_node() const {
-  return !has_healthy_node() &&
-         std::ranges::contains(health_ | std::views::take(seed_count_), Health::kUnknown);
-}
 
 }  // namespace quorate::wire

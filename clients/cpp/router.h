@@ -3,7 +3,7 @@
 // and the health of each node. It uses no socket and no clock.
 //
 // Calls go only to nodes that have passed a health check and have not failed since, as long as
-// there is such a node. An address that is unreachable from this host therefore delays no call.
+// there is such a node. An address that is unreachable from this host therefore gets no call.
 #pragma once
 
 #include <cstdint>
@@ -12,6 +12,7 @@
 #include "base/hash.h"
 #include "base/parse.h"
 #include "clients/cpp/reply.h"
+#include "clients/http/first_node.h"
 
 namespace quorate::wire {
 
@@ -44,15 +45,17 @@ class Router {
   void fail_over_from(size_t node);
   // avoid() keeps calls away from a node that has failed, until restore() reports a passed check.
   void avoid(size_t node);
-  void restore(size_t node) { health_[node] = Health::kHealthy; }
+  void restore(size_t node);
+  // Records the cluster of a seed from its reply to KV.SLOTS, before the result of its first check.
+  void identify(size_t seed, const Reply& slots);
 
   // A node's number is its index here. Nodes are only appended, never removed.
   [[nodiscard]] const std::vector<Address>& nodes() const { return nodes_; }
   [[nodiscard]] bool is_healthy(size_t node) const { return health_[node] == Health::kHealthy; }
   [[nodiscard]] bool is_discovered(size_t node) const { return node >= seed_count_; }
   [[nodiscard]] bool has_healthy_node() const;
-  // Returns true while calls should wait, because the first check of a seed may yet succeed.
-  [[nodiscard]] bool awaits_first_node() const;
+  // Returns true while calls should wait for the first checks of the seeds.
+  [[nodiscard]] bool awaits_first_node() const { return !first_checks_.empty(); }
 
  private:
   // A discovered node stays kUnknown until it passes a check, so it is not even a last resort.
@@ -61,11 +64,13 @@ class Router {
   // Returns the number of a node in a slot map, or kNodesMax if its address must not be used.
   [[nodiscard]] size_t add_node(const Reply& node);
   [[nodiscard]] size_t usable_node_from(size_t node) const;
+  void record_first_check(size_t node, client::FirstCheck::State state);
 
   std::vector<Address> nodes_;
   std::vector<Health> health_;  // by node number
   const size_t seed_count_;     // the number of configured nodes, which come first
   const Discovery discovery_;
+  std::vector<client::FirstCheck> first_checks_;  // by seed; empty once they have chosen a node
   bool is_seed_in_map_ = false;
   size_t default_node_ = 0;  // for calls whose leader is unknown
   // The leader's node number by hash slot; empty until update_slots().

@@ -11,28 +11,38 @@ constexpr std::chrono::seconds kAvoidedNodeCheckInterval(2);
 }  // namespace
 
 void AvoidedNodes::await_first_node(const std::vector<std::string>& nodes, const Check& check,
-                                    std::chrono::nanoseconds timeout) {
+                                    std::chrono::nanoseconds timeout, const OnChosen& on_chosen) {
   std::call_once(first_checks_once_, [&] {
     std::unique_lock lock(mutex_);
     for (const std::string& node : nodes) {
       start_first_check(node, check);
     }
-    first_check_finished_.wait_for(lock, timeout, [this] {
-      return has_first_response_ || failed_first_checks_ == first_checks_.size();
-    });
+    first_check_finished_.wait_for(
+        lock, timeout, [this] { return choose_first_node(first_results_).has_value(); });
+    std::vector<FirstCheck> results = first_results_;
+    lock.unlock();
+    for (FirstCheck& result : results) {
+      if (result.state == FirstCheck::State::kPending) {
+        result.state = FirstCheck::State::kFailed;
+      }
+    }
+    const size_t chosen = *choose_first_node(results);
+    on_chosen(nodes[chosen], results[chosen].cluster_id);
   });
 }
 
 void AvoidedNodes::start_first_check(const std::string& node, const Check& check) {
   next_checks_[node] = Clock::now() + kAvoidedNodeCheckInterval;
-  const auto run = [this, node, check](const std::stop_token& stop) {
-    const bool has_responded = check(node, stop);
+  const size_t index = first_results_.size();
+  first_results_.emplace_back();
+  const auto run = [this, node, index, check](const std::stop_token& stop) {
+    const std::optional<std::string> cluster_id = check(node, stop);
     const std::lock_guard lock(mutex_);
-    if (has_responded) {
+    if (cluster_id.has_value()) {
       next_checks_.erase(node);
-      has_first_response_ = true;
+      first_results_[index] = {FirstCheck::State::kPassed, *cluster_id};
     } else {
-      ++failed_first_checks_;
+      first_results_[index] = {FirstCheck::State::kFailed};
     }
     first_check_finished_.notify_one();
   };

@@ -8,22 +8,29 @@
 #include <functional>
 #include <map>
 #include <mutex>
+#include <optional>
 #include <stop_token>
 #include <string>
 #include <thread>
 #include <vector>
 
+#include "clients/http/first_node.h"
+
 namespace quorate::client {
 
 class AvoidedNodes {
  public:
-  // Returns true if the node has responded. It runs on its own thread, and may outlive its caller.
-  using Check = std::function<bool(const std::string& node, const std::stop_token& stop)>;
+  // Returns the id of the node's cluster, or nothing if the node has not responded. It runs on its
+  // own thread, and may outlive its caller.
+  using Check =
+      std::function<std::optional<std::string>(const std::string& node, const std::stop_token&)>;
+  using OnChosen = std::function<void(const std::string& node, const std::string& cluster_id)>;
 
-  // Checks all `nodes` at once, and waits until one has responded or all checks have failed, but at
-  // most for `timeout`. Each node is avoided until it responds. Only the first call checks.
+  // Checks all `nodes` at once, and waits until choose_first_node() has a result, but at most for
+  // `timeout`. Each node is avoided until it responds. Only the first call checks, and no call
+  // returns before `on_chosen` has.
   void await_first_node(const std::vector<std::string>& nodes, const Check& check,
-                        std::chrono::nanoseconds timeout);
+                        std::chrono::nanoseconds timeout, const OnChosen& on_chosen);
   void add(const std::string& node);
   void remove(const std::string& node);
   // Returns true if the caller should now check the health of an avoided node. A check of a silent
@@ -42,8 +49,7 @@ class AvoidedNodes {
   std::condition_variable first_check_finished_;
   std::mutex mutex_;                                      // guards the members below
   std::map<std::string, Clock::time_point> next_checks_;  // by address
-  size_t failed_first_checks_ = 0;
-  bool has_first_response_ = false;
+  std::vector<FirstCheck> first_results_;
   std::vector<std::jthread> first_checks_;  // declared last, because they use the other members
 };
 

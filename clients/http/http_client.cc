@@ -172,10 +172,14 @@ Status final_error(bool maybe_applied, const Status& last_error) {
   return last_error;
 }
 
-NodeHealth check_health(Connection& to_node, const std::string& cluster_id, Duration timeout) {
+SendOutcome send_check(Connection& to_node, const std::string& cluster_id, Duration timeout) {
   HttpRequest request = {.target = "/readyz"};
   set_header(kClusterIdHeader, cluster_id, request);
-  const SendOutcome outcome = to_node.attempt(request, timeout);
+  return to_node.attempt(request, timeout);
+}
+
+NodeHealth check_health(Connection& to_node, const std::string& cluster_id, Duration timeout) {
+  const SendOutcome outcome = send_check(to_node, cluster_id, timeout);
   if (outcome.progress != SendProgress::kAnswered) {
     return NodeHealth::kSilent;
   }
@@ -187,10 +191,15 @@ NodeHealth check_health(Connection& to_node, const std::string& cluster_id, Dura
 
 AvoidedNodes::Check first_check_of(Options options, std::string cluster_id) {
   options.discovery = nullptr;  // a thread must not own the object that joins it
-  return [options, cluster_id](const std::string& node, const std::stop_token& stop) {
+  return [options, cluster_id](const std::string& node,
+                               const std::stop_token& stop) -> std::optional<std::string> {
     const std::unique_ptr<Connection> connection = make_connection(options, node);
     const std::stop_callback on_stop(stop, [&connection] { connection->abort(); });
-    return check_health(*connection, cluster_id, kHealthCheckTimeout) != NodeHealth::kSilent;
+    const SendOutcome outcome = send_check(*connection, cluster_id, kHealthCheckTimeout);
+    if (outcome.progress != SendProgress::kAnswered) {
+      return std::nullopt;
+    }
+    return std::string(outcome.response.header(kClusterIdHeader).value_or(""));
   };
 }
 
@@ -220,9 +229,12 @@ struct HttpClient::State {
     permanent_errors.clear();
     if (options.nodes.size() > 1 && !std::exchange(has_awaited_first_node, true)) {
       const Duration timeout = std::min(kHealthCheckTimeout, options.timeout / 4);
-      avoided_nodes().await_first_node(options.nodes,
-                                       first_check_of(options, cluster_pin().expected_id()),
-                                       std::chrono::nanoseconds(timeout.nanos()));
+      avoided_nodes().await_first_node(
+          options.nodes, first_check_of(options, cluster_pin().expected_id()),
+          std::chrono::nanoseconds(timeout.nanos()),
+          [this](const std::string& chosen, const std::string& cluster_id) {
+            cluster_pin().record(options, chosen, cluster_id);
+          });
     }
     // The node may have failed in an earlier call, or for another client of this program.
     if (avoided_nodes().contains(node) && has_usable_node()) {

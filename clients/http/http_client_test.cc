@@ -48,24 +48,46 @@ void refuse_one_request(const testing::LoopbackListener& listener) {
 std::shared_ptr<NodeDiscovery> after_first_checks() {
   auto discovery = std::make_shared<NodeDiscovery>();
   discovery->avoided_nodes.await_first_node(
-      {"any"}, [](const std::string&, const std::stop_token&) { return true; }, kForever);
+      {"any"}, [](const auto&, const auto&) { return std::string(); }, kForever,
+      [](const auto&, const auto&) {});
   return discovery;
 }
 
 // The check of a silent node never ends, and neither would a wait for it.
-TEST(http_client, the_first_call_does_not_wait_for_the_checks_of_silent_nodes) {
+TEST(http_client, the_first_call_does_not_wait_for_the_checks_of_a_silent_minority) {
   AvoidedNodes avoided;
-  const auto check = [](const std::string& node, const std::stop_token& stop) {
+  const auto check = [](const std::string& node,
+                        const std::stop_token& stop) -> std::optional<std::string> {
+    if (!node.starts_with("silent")) {
+      return "ours";
+    }
     std::binary_semaphore stopped(0);
     const std::stop_callback on_stop(stop, [&stopped] { stopped.release(); });
-    if (node != "healthy") {
-      stopped.acquire();
-    }
-    return node == "healthy";
+    stopped.acquire();
+    return std::nullopt;
   };
-  avoided.await_first_node({"first", "second", "healthy"}, check, kForever);
-  EXPECT_TRUE(avoided.contains("first") && avoided.contains("second"));
-  EXPECT_FALSE(avoided.contains("healthy"));
+  std::string chosen;
+  avoided.await_first_node({"silent1", "silent2", "a", "b", "c"}, check, kForever,
+                           [&](const auto& node, const auto& id) { chosen = node + " of " + id; });
+  EXPECT_EQ(chosen, "a of ours");
+  EXPECT_TRUE(avoided.contains("silent1") && avoided.contains("silent2"));
+  EXPECT_FALSE(avoided.contains("a"));
+}
+
+TEST(http_client, a_later_address_is_chosen_only_with_a_majority_or_after_the_earlier_ones_fail) {
+  const FirstCheck pending;
+  const FirstCheck failed = {FirstCheck::State::kFailed};
+  const FirstCheck unnamed = {FirstCheck::State::kPassed};
+  const FirstCheck ours = {FirstCheck::State::kPassed, "ours"};
+  const FirstCheck foreign = {FirstCheck::State::kPassed, "foreign"};
+  const auto choose = [](std::vector<FirstCheck> checks) { return choose_first_node(checks); };
+  EXPECT_EQ(choose({pending, foreign}), std::nullopt);
+  EXPECT_EQ(choose({pending, foreign, ours}), std::nullopt);
+  EXPECT_EQ(choose({pending, unnamed, unnamed}), std::nullopt);
+  EXPECT_EQ(choose({ours, pending, pending}), 0u);
+  EXPECT_EQ(choose({failed, ours, pending}), 1u);
+  EXPECT_EQ(choose({pending, foreign, ours, ours, ours}), 2u);
+  EXPECT_EQ(choose({failed, failed}), 0u);
 }
 
 // Nothing else would end this attempt. A program's exit waits for its first checks.

@@ -166,8 +166,8 @@ Options after_first_node_fell_silent(std::vector<std::string> nodes) {
                            .attempt_timeout = Duration::seconds(3'600),
                            .discovery = std::make_shared<NodeDiscovery>()};
   options.discovery->avoided_nodes.await_first_node(
-      {options.nodes.front()}, [](const std::string&, const std::stop_token&) { return true; },
-      std::chrono::hours(1));
+      {options.nodes.front()}, [](const auto&, const auto&) { return std::string(); },
+      std::chrono::hours(1), [](const auto&, const auto&) {});
   return options;
 }
 

@@ -8,6 +8,7 @@ import random
 import secrets
 import socket
 import sys
+import types
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -19,7 +20,6 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "clients/py
 import quorate
 import quorate.aio
 from quorate import _async_transport, _calls, _health, _nodes, _transport
-from quorate._http import Response
 from quorate._keys import Keys
 from quorate._leaders import Home, Leaders, home_of
 from quorate._nodes import Node, Route
@@ -115,7 +115,7 @@ def test_other_addresses_are_used_only_with_discovery(shared, attempts, connect)
     assert shared.nodes[3].http not in dict(attempts)
 
 
-def test_the_first_call_does_not_wait_for_silent_addresses(shared, connect, monkeypatch):
+def test_the_first_call_does_not_wait_for_a_silent_minority(shared, connect, monkeypatch):
     """No check times out, so a call that waited for one of them would never return."""
     monkeypatch.setattr(_health, "CHECK_TIMEOUT", 3600)
     for transport in (_transport.Transport, _async_transport.Transport):
@@ -125,7 +125,7 @@ def test_the_first_call_does_not_wait_for_silent_addresses(shared, connect, monk
         socket.create_server(("127.0.0.1", 0)) as second,
     ):
         silent = [f"127.0.0.1:{listener.getsockname()[1]}" for listener in (first, second)]
-        db, finish = connect([*silent, nodes_of(shared)[0]], attempt_timeout=120)
+        db, finish = connect([*silent, *nodes_of(shared)], attempt_timeout=120)
         finish(db.put("first", "1"))
 
 
@@ -155,17 +155,33 @@ def test_concurrent_first_calls_check_each_address_at_most_once(shared, monkeypa
         assert [node.port for node in checked].count(shared.nodes[1].http) == 1
 
 
-def test_the_first_response_decides_and_a_late_one_makes_its_node_usable():
-    slow, silent, fast = nodes = [Node("a", port) for port in (1, 2, 3)]
-    route = Route(nodes)
+@pytest.mark.parametrize(
+    "results, is_decided, chosen",
+    [
+        (["pending", "foreign"], False, 1),
+        (["pending", "foreign", "ours"], False, 1),
+        (["pending", "", ""], False, 1),
+        (["ours", "pending", "pending"], True, 0),
+        (["failed", "ours", "pending"], True, 1),
+        (["pending", "foreign", "ours", "ours", "ours"], True, 2),
+        (["failed", "failed"], True, 0),
+    ],
+)
+def test_a_later_address_is_chosen_only_with_a_majority_or_after_the_earlier_ones_fail(
+    results, is_decided, chosen
+):
+    """Without a decision, `chosen` is the choice after the timeout."""
+    nodes = [Node("a", port) for port in range(len(results))]
+    route, decided = Route(nodes), False
     checks = _health.FirstChecks(route, 10)
-    assert checks.nodes == nodes
-    assert checks.record(fast, Response(200, b""))
-    assert not route.awaits_first_node and not route.has_usable_alternative(fast)
-    checks.record(slow, Response(200, b""))
-    assert route.node == fast and route.alternatives(fast) == [slow, silent]
-    assert route.has_usable_alternative(fast)
-    assert not Route([slow]).awaits_first_node
+    for node, result in zip(nodes, results, strict=True):
+        response = types.SimpleNamespace(header={"quorate-cluster": result}.get)
+        if result != "pending":
+            decided = checks.record(node, None if result == "failed" else response)
+    assert decided == is_decided
+    checks.finish()
+    assert route.node == nodes[chosen] and not route.awaits_first_node
+    assert route.cluster == (results[chosen] if results[chosen] in ("ours", "foreign") else "any")
 
 
 def test_a_call_fails_over_to_a_discovered_node(cluster, attempts, connect):

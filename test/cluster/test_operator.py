@@ -17,7 +17,7 @@ import urllib.request
 import pytest
 import redis
 
-from cluster import BINARY, IS_SANITIZED, Cluster
+from cluster import BINARY, IS_SANITIZED, STEADY, Cluster
 from locking import quorate
 from node_metrics import metric
 from spill import NO_SPILLING
@@ -214,7 +214,7 @@ def test_a_client_does_not_fail_over_to_another_cluster(directory):
     with Cluster(f"{directory}/a", count=1) as ours, Cluster(f"{directory}/b", count=1) as other:
         mine, foreign = ours.start().nodes[1], other.start().nodes[1]
         assert mine.status()["cluster"] != foreign.status()["cluster"]
-        foreign.pause()  # the first node to respond decides the cluster
+        foreign.pause()  # on a busy host, the clients could otherwise take `mine` for silent
         client = quorate.Client([f"127.0.0.1:{node.http}" for node in (mine, foreign)], timeout=1)
         worker = subprocess.Popen(
             [
@@ -250,6 +250,22 @@ def test_a_client_does_not_fail_over_to_another_cluster(directory):
         finally:
             worker.kill()
             worker.wait()
+
+
+def test_a_program_does_not_begin_in_another_cluster_that_responds_sooner(directory):
+    with (
+        Cluster(f"{directory}/a", settings=STEADY) as ours,
+        Cluster(f"{directory}/b", count=1, settings=STEADY) as other,
+    ):
+        foreign = other.start().nodes[1]
+        listed = [ours.start().nodes[1], foreign, ours.nodes[2], ours.nodes[3]]
+        nodes = ",".join(f"127.0.0.1:{node.http}" for node in listed)
+        for _ in range(15):
+            put = [BINARY, "kv", "put", "k", "1", "--node", nodes, "--timeout", "2m"]
+            subprocess.run(put, check=True, capture_output=True, timeout=180)
+            with quorate.Client(nodes, timeout=120) as client:
+                client.put("k", "1")
+        assert foreign.client().get("/v1/kv/k").status == 404
 
 
 def tried(client):

@@ -77,27 +77,44 @@ def connect_timeout(route: Route, node: Node, attempt_timeout: float) -> float:
 
 class FirstChecks:
     """Chooses the node for the first call, so that it is not sent to a silent address. The
-    transport checks all configured nodes at once, in the background, and the first response wins.
-    Each node is avoided until it responds."""
+    transport checks all configured nodes at once, in the background. Each is avoided until it
+    responds. The fastest one must not simply win, because its address may have been reassigned to
+    another cluster. clients/http/first_node.h follows the same rule."""
 
     def __init__(self, route: Route, call_timeout: float) -> None:
         self.timeout = max(min(CHECK_TIMEOUT, call_timeout / 4), 0)
-        self._route, self._pending = route, set(route.configured)
         self.nodes = list(dict.fromkeys(route.configured))
+        self._route = route
+        self._clusters: dict[Node, str] = {}  # of the nodes that have responded; "" if unknown
+        self._failed: set[Node] = set()
         for node in self.nodes:
             route.avoid(node)
 
     def record(self, node: Node, response: Response | None) -> bool:
         """Returns True if the first call need not wait for the remaining checks."""
-        self._pending.discard(node)
-        if response is not None:
+        if response is None:
+            self._failed.add(node)
+        else:
             self._route.restore(node)
-            self._route.begin_at(node)
-        return response is not None or not self._pending
+            self._clusters[node] = response.header("quorate-cluster") or ""
+        remaining = [other for other in self.nodes if other not in self._failed]
+        return not remaining or remaining[0] in self._clusters or bool(self._majority())
 
     def finish(self) -> None:
-        """If no node has responded, calls begin at the first one."""
-        self._route.begin_at(self._route.node)
+        """Begins in the cluster to which most addresses belong, or else at the first listed node
+        that has responded."""
+        responsive = [node for node in self.nodes if node in self._clusters]
+        node = (self._majority() or responsive or self.nodes)[0]
+        self._route.learn(node, self._clusters.get(node))
+        self._route.begin_at(node)
+
+    def _majority(self) -> list[Node]:
+        """Returns the nodes of the cluster to which most addresses belong, if there is one."""
+        for cluster in filter(None, self._clusters.copy().values()):
+            members = [node for node in self.nodes if self._clusters.get(node) == cluster]
+            if 2 * len(members) > len(self.nodes):
+                return members
+        return []
 
 
 class HealthMonitor:

@@ -87,9 +87,7 @@ class Route:
         self._avoided: dict[Node, float] = {}  # with the time of the next health check
 
     def begin_at(self, node: Node) -> None:
-        """Ends the wait for the first node, unless another thread has already done so."""
-        if not self.awaits_first_node:
-            return
+        """Ends the wait for the first node."""
         self._position, self.node = self._nodes.index(node), node
         self.awaits_first_node = False
 
