@@ -51,10 +51,10 @@ class FakeNode {
     return "127.0.0.1:" + std::to_string(acceptor_.local_endpoint().port());
   }
   // Makes the slot map name `address` as the leader of all slots.
-  void report_leader(const std::string& address, const std::string& cluster = "ours") {
+  void report_leader(const std::string& address) {
     const std::lock_guard lock(mutex_);
-    slot_map_ = "*1\r\n*3\r\n:0\r\n:16383\r\n*3\r\n+127.0.0.1\r\n:" +
-                address.substr(address.find(':') + 1) + "\r\n+" + cluster + "\r\n";
+    slot_map_ = "*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n+127.0.0.1\r\n:" +
+                address.substr(address.find(':') + 1) + "\r\n";
   }
   // Returns all commands received so far, except requests for the slot map.
   [[nodiscard]] std::vector<std::vector<std::string>> heard() {
@@ -313,14 +313,14 @@ TEST(wire_client, a_silent_address_delays_no_call_whether_it_is_configured_or_di
 
 TEST(wire_client, the_first_call_does_not_go_to_a_faster_node_of_another_cluster) {
   FakeNode ours([](const auto&) {
-    std::this_thread::sleep_for(std::chrono::milliseconds(100));
+    std::this_thread::sleep_for(std::chrono::milliseconds(300));
     return "+ours\r\n";
   });
   FakeNode second(in_order({"+ours\r\n"}));
   FakeNode foreign(in_order({"+foreign\r\n"}));
   ours.report_leader(ours.address());
   second.report_leader(ours.address());
-  foreign.report_leader(foreign.address(), "foreign");
+  foreign.report_leader(foreign.address());
   const auto client = patient_client_of({ours.address(), foreign.address(), second.address()});
   EXPECT_EQ(client->write({"SET", "k", "v"}).wait().value().text, "ours");
 }

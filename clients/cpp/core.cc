@@ -425,9 +425,6 @@ void ClientCore::check_unhealthy_nodes() {
   health_checks_at_ = now() + kHealthCheckInterval;
   for (size_t node = 0; node < router_.nodes().size(); ++node) {
     if (!router_.is_healthy(node) && nodes_being_checked_.insert(node).second) {
-      if (router_.awaits_first_node()) {
-        ask_for_cluster_id(node);
-      }
       send_probe(node, {"HELLO"}, Time::max(), [this, node](const ParsedReply& reply) {
         nodes_being_checked_.erase(node);
         asio::post(loop_, [this, node, ok = is_healthy(reply)] { on_health_check(node, ok); });
@@ -436,12 +433,20 @@ void ClientCore::check_unhealthy_nodes() {
   }
 }
 
-void ClientCore::ask_for_cluster_id(size_t seed) {
-  send_probe(seed, {"KV.SLOTS", "QUEUES"}, Time::max(), [this, seed](const ParsedReply& slots) {
-    if (slots.ok()) {
-      router_.identify(seed, *slots);
+// The first seed is slow or silent. If most seeds are in one cluster, calls need not wait for it.
+void ClientCore::identify_seeds() {
+  identify_seeds_at_ = now() + client::kFirstNodeHeadStart;
+  for (size_t seed = 0; seed < router_.nodes().size(); ++seed) {
+    const auto done = [this, seed](ParsedReply slots) {
+      asio::post(loop_, [this, seed, slots = std::move(slots)] {
+        router_.identify(seed, slots.ok() ? *slots : Reply());
+        send_held();
+      });
+    };
+    if (router_.is_healthy(seed)) {
+      send_probe(seed, {"KV.SLOTS", "QUEUES"}, Time::max(), done);
     }
-  });
+  }
 }
 
 void ClientCore::on_health_check(size_t node, bool has_passed) {
@@ -653,6 +658,9 @@ void ClientCore::sweep() {
   }
   if (time >= health_checks_at_) {
     check_unhealthy_nodes();
+  }
+  if (router_.awaits_first_node() && time >= identify_seeds_at_) {
+    identify_seeds();
   }
   flush();
   is_idle_ = in_flight_.size() == nodes_being_checked_.size();

@@ -96,7 +96,7 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   void send_probe(size_t node, const std::vector<std::string_view>& command, Time deadline,
                   UniqueFunction<void(ParsedReply)> done);
   void check_unhealthy_nodes();
-  void ask_for_cluster_id(size_t seed);
+  void identify_seeds();
   void on_health_check(size_t node, bool has_passed);
   void hold_until_earlier_calls_complete();
   void request_slot_map(const std::vector<std::string_view>& command, int first_slot);
@@ -121,6 +121,7 @@ class ClientCore final : public NodeConnection::ReplyHandler {
   bool is_idle_ = true;                  // no call was in progress at the last sweep
   Time slots_refresh_at_;
   Time health_checks_at_;
+  Time identify_seeds_at_ = Time::clock::now() + client::kFirstNodeHeadStart;
   std::set<size_t> nodes_being_checked_;
   int slot_map_requests_ = 0;  // the number of KV.SLOTS requests in progress
 

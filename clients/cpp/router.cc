@@ -5,11 +5,10 @@
 #include <ranges>
 #include <utility>
 
+#include "base/format.h"
+
 namespace quorate::wire {
 namespace {
-
-// In a slot map, the id of each node begins with that of its cluster.
-constexpr size_t kClusterIdDigits = 16;
 
 bool is_slot(const Reply& reply) {
   return reply.kind == Reply::Kind::kInteger && reply.integer >= 0 &&
@@ -26,6 +25,20 @@ bool is_node(const Reply& node) {
 bool is_range(const Reply& range) {
   return range.items.size() >= 3 && is_slot(range.items[0]) && is_slot(range.items[1]) &&
          is_node(range.items[2]);
+}
+
+// The Redis protocol does not name a cluster, so the lowest address in its slot map stands for it.
+std::string lowest_address_in(const Reply& slots) {
+  std::string lowest;
+  for (const Reply& range : slots.items) {
+    for (const Reply& node : range.items | std::views::filter(is_node)) {
+      const std::string address = str_format("{}:{}", node.items[0].text, node.items[1].integer);
+      if (!node.items[0].text.empty() && (lowest.empty() || address < lowest)) {
+        lowest = address;
+      }
+    }
+  }
+  return lowest;
 }
 
 }  // namespace
@@ -118,11 +131,9 @@ void Router::restore(size_t node) {
 }
 
 void Router::identify(size_t seed, const Reply& slots) {
-  if (seed >= first_checks_.size() || slots.items.empty() || !is_range(slots.items.front())) {
-    return;
-  }
-  if (const Reply& leader = slots.items.front().items[2]; leader.items.size() > 2) {
-    first_checks_[seed].cluster_id = leader.items[2].text.substr(0, kClusterIdDigits);
+  if (seed < first_checks_.size()) {
+    first_checks_[seed].cluster_id = lowest_address_in(slots);
+    record_first_check(seed, first_checks_[seed].state);
   }
 }
 
@@ -131,8 +142,11 @@ void Router::record_first_check(size_t node, client::FirstCheck::State state) {
     return;
   }
   first_checks_[node].state = state;
-  if (const std::optional<size_t> chosen = client::choose_first_node(first_checks_)) {
-    default_node_ = next_node_ = *chosen;
+  if (const client::FirstChoice choice = client::choose_first_node(first_checks_);
+      choice.is_final) {
+    if (usable_node_from(default_node_) != choice.node) {  // an earlier seed is in another cluster
+      default_node_ = choice.node;
+    }
     first_checks_.clear();
   }
 }

@@ -46,7 +46,7 @@ class Router {
   // avoid() keeps calls away from a node that has failed, until restore() reports a passed check.
   void avoid(size_t node);
   void restore(size_t node);
-  // Records the cluster of a seed from its reply to KV.SLOTS, before the result of its first check.
+  // Records the cluster of a seed from its reply to KV.SLOTS, while awaits_first_node().
   void identify(size_t seed, const Reply& slots);
 
   // A node's number is its index here. Nodes are only appended, never removed.

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "clients/http/avoided_nodes.h"
 
+#include <algorithm>
+
 #include "env/thread.h"
 
 namespace quorate::client {
@@ -13,28 +15,30 @@ constexpr std::chrono::seconds kAvoidedNodeCheckInterval(2);
 void AvoidedNodes::await_first_node(const std::vector<std::string>& nodes, const Check& check,
                                     std::chrono::nanoseconds timeout, const OnChosen& on_chosen) {
   std::call_once(first_checks_once_, [&] {
+    const Clock::time_point deadline = Clock::now() + timeout;
     std::unique_lock lock(mutex_);
-    for (const std::string& node : nodes) {
-      start_first_check(node, check);
+    first_results_.resize(nodes.size());
+    start_first_check(0, nodes.front(), check);
+    first_check_finished_.wait_until(
+        lock, std::min(deadline, Clock::now() + kFirstNodeHeadStart),
+        [this] { return first_results_.front().state != FirstCheck::State::kPending; });
+    const auto is_final = [this] { return choose_first_node(first_results_).is_final; };
+    for (size_t index = 1; index < nodes.size() && !is_final(); ++index) {
+      start_first_check(index, nodes[index], check);
     }
-    first_check_finished_.wait_for(
-        lock, timeout, [this] { return choose_first_node(first_results_).has_value(); });
-    std::vector<FirstCheck> results = first_results_;
+    first_check_finished_.wait_until(lock, deadline, is_final);
+    const size_t chosen = choose_first_node(first_results_).node;
+    const FirstCheck result = first_results_[chosen];
+    if (result.state == FirstCheck::State::kPending) {
+      next_checks_.erase(nodes[chosen]);
+    }
     lock.unlock();
-    for (FirstCheck& result : results) {
-      if (result.state == FirstCheck::State::kPending) {
-        result.state = FirstCheck::State::kFailed;
-      }
-    }
-    const size_t chosen = *choose_first_node(results);
-    on_chosen(nodes[chosen], results[chosen].cluster_id);
+    on_chosen(nodes[chosen], result.cluster_id);
   });
 }
 
-void AvoidedNodes::start_first_check(const std::string& node, const Check& check) {
+void AvoidedNodes::start_first_check(size_t index, const std::string& node, const Check& check) {
   next_checks_[node] = Clock::now() + kAvoidedNodeCheckInterval;
-  const size_t index = first_results_.size();
-  first_results_.emplace_back();
   const auto run = [this, node, index, check](const std::stop_token& stop) {
     const std::optional<std::string> cluster_id = check(node, stop);
     const std::lock_guard lock(mutex_);
@@ -42,6 +46,7 @@ void AvoidedNodes::start_first_check(const std::string& node, const Check& check
       next_checks_.erase(node);
       first_results_[index] = {FirstCheck::State::kPassed, *cluster_id};
     } else {
+      next_checks_[node] = Clock::now() + kAvoidedNodeCheckInterval;
       first_results_[index] = {FirstCheck::State::kFailed};
     }
     first_check_finished_.notify_one();

@@ -26,9 +26,9 @@ class AvoidedNodes {
       std::function<std::optional<std::string>(const std::string& node, const std::stop_token&)>;
   using OnChosen = std::function<void(const std::string& node, const std::string& cluster_id)>;
 
-  // Checks all `nodes` at once, and waits until choose_first_node() has a result, but at most for
-  // `timeout`. Each node is avoided until it responds. Only the first call checks, and no call
-  // returns before `on_chosen` has.
+  // Checks the first of `nodes`, and all others at once unless it responds within its head start.
+  // Waits until choose_first_node() is final, but at most for `timeout`. Each checked node is
+  // avoided until it responds. Only the first call checks, and no call returns before `on_chosen`.
   void await_first_node(const std::vector<std::string>& nodes, const Check& check,
                         std::chrono::nanoseconds timeout, const OnChosen& on_chosen);
   void add(const std::string& node);
@@ -43,7 +43,7 @@ class AvoidedNodes {
   using Clock = std::chrono::steady_clock;
 
   // REQUIRES: mutex_ is held.
-  void start_first_check(const std::string& node, const Check& check);
+  void start_first_check(size_t index, const std::string& node, const Check& check);
 
   std::once_flag first_checks_once_;
   std::condition_variable first_check_finished_;

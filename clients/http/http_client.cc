@@ -228,7 +228,7 @@ struct HttpClient::State {
   void choose_first_node() {
     permanent_errors.clear();
     if (options.nodes.size() > 1 && !std::exchange(has_awaited_first_node, true)) {
-      const Duration timeout = std::min(kHealthCheckTimeout, options.timeout / 4);
+      const Duration timeout = options.timeout / 4;
       avoided_nodes().await_first_node(
           options.nodes, first_check_of(options, cluster_pin().expected_id()),
           std::chrono::nanoseconds(timeout.nanos()),

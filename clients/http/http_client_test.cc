@@ -74,13 +74,31 @@ TEST(http_client, the_first_call_does_not_wait_for_the_checks_of_a_silent_minori
   EXPECT_FALSE(avoided.contains("a"));
 }
 
+TEST(http_client, a_slow_first_node_is_kept_if_the_wait_for_its_check_runs_out) {
+  AvoidedNodes avoided;
+  const auto check = [](const std::string& node, const std::stop_token& stop) {
+    std::counting_semaphore<> stopped(node == "slow" ? 0 : 1);
+    const std::stop_callback on_stop(stop, [&stopped] { stopped.release(); });
+    stopped.acquire();
+    return std::optional(node);
+  };
+  std::string chosen;
+  avoided.await_first_node({"slow", "foreign"}, check, 4 * kFirstNodeHeadStart,
+                           [&](const auto& node, const auto&) { chosen = node; });
+  EXPECT_EQ(chosen, "slow");
+  EXPECT_FALSE(avoided.contains("slow"));
+}
+
 TEST(http_client, a_later_address_is_chosen_only_with_a_majority_or_after_the_earlier_ones_fail) {
   const FirstCheck pending;
   const FirstCheck failed = {FirstCheck::State::kFailed};
   const FirstCheck unnamed = {FirstCheck::State::kPassed};
   const FirstCheck ours = {FirstCheck::State::kPassed, "ours"};
   const FirstCheck foreign = {FirstCheck::State::kPassed, "foreign"};
-  const auto choose = [](std::vector<FirstCheck> checks) { return choose_first_node(checks); };
+  const auto choose = [](std::vector<FirstCheck> checks) {
+    const FirstChoice choice = choose_first_node(checks);
+    return choice.is_final ? std::optional(choice.node) : std::nullopt;
+  };
   EXPECT_EQ(choose({pending, foreign}), std::nullopt);
   EXPECT_EQ(choose({pending, foreign, ours}), std::nullopt);
   EXPECT_EQ(choose({pending, unnamed, unnamed}), std::nullopt);

@@ -20,6 +20,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "clients/py
 import quorate
 import quorate.aio
 from quorate import _async_transport, _calls, _health, _nodes, _transport
+from quorate._http import Response
 from quorate._keys import Keys
 from quorate._leaders import Home, Leaders, home_of
 from quorate._nodes import Node, Route
@@ -133,7 +134,7 @@ def test_concurrent_first_calls_check_each_address_at_most_once(shared, monkeypa
     checked, request = [], _calls.Settings.request
 
     def note(settings, call, node):
-        checked.extend([node] * call.is_probe)
+        checked.extend([node] * (call.path == "/readyz"))
         return request(settings, call, node)
 
     async def get_all():
@@ -158,9 +159,9 @@ def test_concurrent_first_calls_check_each_address_at_most_once(shared, monkeypa
 @pytest.mark.parametrize(
     "results, is_decided, chosen",
     [
-        (["pending", "foreign"], False, 1),
-        (["pending", "foreign", "ours"], False, 1),
-        (["pending", "", ""], False, 1),
+        (["pending", "foreign"], False, 0),
+        (["pending", "foreign", "ours"], False, 0),
+        (["pending", "", ""], False, 0),
         (["ours", "pending", "pending"], True, 0),
         (["failed", "ours", "pending"], True, 1),
         (["pending", "foreign", "ours", "ours", "ours"], True, 2),
@@ -172,16 +173,25 @@ def test_a_later_address_is_chosen_only_with_a_majority_or_after_the_earlier_one
 ):
     """Without a decision, `chosen` is the choice after the timeout."""
     nodes = [Node("a", port) for port in range(len(results))]
-    route, decided = Route(nodes), False
-    checks = _health.FirstChecks(route, 10)
+    route = Route(nodes)
+    checks = _health.FirstChecks(route, 3600)
     for node, result in zip(nodes, results, strict=True):
         response = types.SimpleNamespace(header={"quorate-cluster": result}.get)
         if result != "pending":
-            decided = checks.record(node, None if result == "failed" else response)
-    assert decided == is_decided
+            checks.record(node, None if result == "failed" else response)
+    assert (checks.next_step() is None) == is_decided
     checks.finish()
     assert route.node == nodes[chosen] and not route.awaits_first_node
     assert route.cluster == (results[chosen] if results[chosen] in ("ours", "foreign") else "any")
+
+
+def test_a_first_node_that_responds_within_its_head_start_is_the_only_one_checked():
+    first, _ = nodes = [Node("a", port) for port in (1, 2)]
+    checks = _health.FirstChecks(Route(nodes), 3600)
+    assert checks.next_step()[0] == [first]
+    checks.record(first, Response(200, b""))
+    assert checks.next_step() is None
+    assert not Route([first]).awaits_first_node
 
 
 def test_a_call_fails_over_to_a_discovered_node(cluster, attempts, connect):

@@ -368,18 +368,22 @@ class Transport:
 
     async def _await_first_node(self, call_timeout: float) -> None:
         async def check(node: Node) -> None:
-            if checks.record(node, await self._check(node)):
-                is_decided.set()
+            checks.record(node, await self._check(node))
 
         self._use_running_loop()
         async with self._first_checks:
             if not self._route.awaits_first_node:
                 return
-            checks, is_decided = _health.FirstChecks(self._route, call_timeout), asyncio.Event()
-            for node in checks.nodes:
-                self._start_in_background(check(node))
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(is_decided.wait(), checks.timeout)
+            checks = _health.FirstChecks(self._route, call_timeout)
+            running: set[asyncio.Task[None]] = set()
+            while step := checks.next_step():
+                nodes, seconds = step
+                running |= {self._start_in_background(check(node)) for node in nodes}
+                done, running = await asyncio.wait(
+                    running, timeout=seconds, return_when=asyncio.FIRST_COMPLETED
+                )
+                if any(task.cancelled() or task.exception() for task in done):
+                    break  # the client was closed, or an address is malformed
             checks.finish()
 
     def _check_avoided_nodes(self) -> None:

@@ -15,6 +15,9 @@ from ._http import Response
 from ._nodes import Node, Route, advertised_nodes
 
 CHECK_TIMEOUT = 1.0  # seconds
+# For this long, only the first address counts. While its node is healthy, all programs with the
+# same list therefore begin in the same cluster.
+_HEAD_START = 0.05  # seconds
 # The connect timeout, including TLS, while there is another node to try.
 _CONNECT_TIMEOUT = 2.0
 # A call that is sent once, or a watch, leaves a node that has not responded to this many checks.
@@ -76,45 +79,50 @@ def connect_timeout(route: Route, node: Node, attempt_timeout: float) -> float:
 
 
 class FirstChecks:
-    """Chooses the node for the first call, so that it is not sent to a silent address. The
-    transport checks all configured nodes at once, in the background. Each is avoided until it
-    responds. The fastest one must not simply win, because its address may have been reassigned to
-    another cluster. clients/http/first_node.h follows the same rule."""
+    """Chooses the node for the first call, so that it is not sent to a silent address. Unless the
+    first node responds within its head start, all others are checked at once. The fastest of them
+    must not simply win, because its address may have been reassigned to another cluster.
+    clients/http/first_node.h follows the same rule."""
 
     def __init__(self, route: Route, call_timeout: float) -> None:
-        self.timeout = max(min(CHECK_TIMEOUT, call_timeout / 4), 0)
-        self.nodes = list(dict.fromkeys(route.configured))
-        self._route = route
+        self._route, self._nodes, self._started = route, list(dict.fromkeys(route.configured)), 0
+        self._deadline = time.monotonic() + call_timeout / 4
         self._clusters: dict[Node, str] = {}  # of the nodes that have responded; "" if unknown
         self._failed: set[Node] = set()
-        for node in self.nodes:
-            route.avoid(node)
 
-    def record(self, node: Node, response: Response | None) -> bool:
-        """Returns True if the first call need not wait for the remaining checks."""
+    def next_step(self) -> tuple[list[Node], float] | None:
+        """Returns the nodes to check in the background, and for how many seconds to wait for any
+        result. Returns None once the transport should call finish()."""
+        node, left = self._choice(), self._deadline - time.monotonic()
+        if node in self._clusters or len(self._failed) == len(self._nodes) or left <= 0:
+            return None
+        is_first = self._started == 0
+        due = self._nodes[:1] if is_first else self._nodes[self._started :]
+        self._started += len(due)
+        for node in due:
+            self._route.avoid(node)
+        return due, min(left, _HEAD_START) if is_first else left
+
+    def record(self, node: Node, response: Response | None) -> None:
         if response is None:
             self._failed.add(node)
         else:
             self._route.restore(node)
             self._clusters[node] = response.header("quorate-cluster") or ""
-        remaining = [other for other in self.nodes if other not in self._failed]
-        return not remaining or remaining[0] in self._clusters or bool(self._majority())
 
     def finish(self) -> None:
-        """Begins in the cluster to which most addresses belong, or else at the first listed node
-        that has responded."""
-        responsive = [node for node in self.nodes if node in self._clusters]
-        node = (self._majority() or responsive or self.nodes)[0]
+        node = self._choice()
         self._route.learn(node, self._clusters.get(node))
         self._route.begin_at(node)
 
-    def _majority(self) -> list[Node]:
-        """Returns the nodes of the cluster to which most addresses belong, if there is one."""
+    def _choice(self) -> Node:
+        """Returns a node of the cluster to which most addresses belong, or else the first node that
+        has not failed."""
         for cluster in filter(None, self._clusters.copy().values()):
-            members = [node for node in self.nodes if self._clusters.get(node) == cluster]
-            if 2 * len(members) > len(self.nodes):
-                return members
-        return []
+            members = [node for node in self._nodes if self._clusters.get(node) == cluster]
+            if 2 * len(members) > len(self._nodes):
+                return members[0]
+        return next((node for node in self._nodes if node not in self._failed), self._nodes[0])
 
 
 class HealthMonitor:

@@ -283,16 +283,19 @@ class Transport:
 
     def _await_first_node(self, call_timeout: float) -> None:
         def check(node: Node) -> None:
-            if checks.record(node, self._probe(node, _health.check_of(self._route))):
-                is_decided.set()
+            checks.record(node, self._probe(node, _health.check_of(self._route)))
+            has_result.set()
 
         with self._first_checks:
             if not self._route.awaits_first_node:
                 return
-            checks, is_decided = _health.FirstChecks(self._route, call_timeout), threading.Event()
-            for node in checks.nodes:
-                threading.Thread(target=check, args=(node,), daemon=True).start()
-            is_decided.wait(checks.timeout)
+            checks, has_result = _health.FirstChecks(self._route, call_timeout), threading.Event()
+            while step := checks.next_step():
+                nodes, seconds = step
+                for node in nodes:
+                    threading.Thread(target=check, args=(node,), daemon=True).start()
+                has_result.wait(seconds)
+                has_result.clear()
             checks.finish()
 
     def _check_avoided_nodes(self) -> None:
