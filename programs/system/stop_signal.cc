@@ -7,6 +7,7 @@
 
 #include <algorithm>
 #include <array>
+#include <span>
 #include <utility>
 
 #include "base/assert.h"
@@ -15,7 +16,7 @@
 namespace quorate::system {
 namespace {
 
-sigset_t to_signal_set(const std::vector<int>& numbers) {
+sigset_t to_signal_set(std::span<const int> numbers) {
   sigset_t set;
   sigemptyset(&set);
   for (const int number : numbers) {
@@ -121,8 +122,9 @@ bool is_signal_ignored(int number) {
   return ::sigaction(number, nullptr, &action) == 0 && action.sa_handler == SIG_IGN;
 }
 
+// The handler of fatal signals calls this, so it must not allocate.
 void exit_by_signal(int number) {
-  const sigset_t set = to_signal_set({number});
+  const sigset_t set = to_signal_set({&number, 1});
   std::signal(number, SIG_DFL);
   ::pthread_sigmask(SIG_UNBLOCK, &set, nullptr);
   (void)::raise(number);
