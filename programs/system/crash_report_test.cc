@@ -48,6 +48,14 @@ void overflow_in_thread_that_blocks_signals() {
   ::pthread_join(thread, nullptr);
 }
 
+// ThreadSanitizer blocks all signals while it runs a handler.
+void crash_in_signal_handler() {
+  sigset_t none;
+  sigemptyset(&none);
+  ::pthread_sigmask(SIG_SETMASK, &none, nullptr);
+  (void)std::raise(SIGSEGV);
+}
+
 TEST(crash_report, a_failed_assertion_reports_the_version_and_its_callers) {
   EXPECT_EXIT((install_in_child(), break_an_invariant(1)), KilledBySignal(SIGABRT),
               "nothing is left\n.* " QUORATE_VERSION
@@ -71,7 +79,7 @@ TEST(crash_report, a_crash_during_the_report_does_not_change_the_signal) {
                             .describe =
                                 [] {
                                   write_crash_line({"one\n", "line"});
-                                  (void)std::raise(SIGSEGV);
+                                  crash_in_signal_handler();
                                 }};
   EXPECT_EXIT((install_in_child(), set_crash_hooks(hooks), std::abort()), KilledBySignal(SIGABRT),
               "saved\n.*signal=SIGABRT.*\none\\?line\n$");
