@@ -76,13 +76,15 @@ elseif(QUORATE_PROFILE STREQUAL "use")
   # Threads race on the profile counters, so the counts need correction. Code that the training
   # has not reached is still optimized for speed, not for size.
   set(QUORATE_HOT -fprofile-use -fprofile-correction -fprofile-partial-training
-                  -Wno-missing-profile -flto=auto)
-  # The compiler now also runs in the link step, where it would repeat the false warnings above.
-  add_link_options(-Wno-stringop-overflow -Wno-stringop-overread)
+                  -Wno-missing-profile)
 endif()
-add_link_options(${QUORATE_HOT})
 if(QUORATE_PROFILE)
+  # Both stages need -flto, because it affects which calls GCC inlines before it places the
+  # counters. Otherwise the profile of such a function would not match its control flow.
+  list(APPEND QUORATE_HOT -flto=auto)
   set(QUORATE_WARM ${QUORATE_HOT})
+  # The compiler then also runs in the link step, where it would repeat the false warnings above.
+  add_link_options(${QUORATE_HOT} -Wno-stringop-overflow -Wno-stringop-overread)
 endif()
 # Calls into shared libraries, such as memcpy and malloc, then need one jump less.
 add_compile_options(-fno-plt)
