@@ -12,10 +12,16 @@ constexpr std::chrono::seconds kAvoidedNodeCheckInterval(2);
 
 }  // namespace
 
-void AvoidedNodes::await_first_node(const std::vector<std::string>& nodes, const Check& check,
+void AvoidedNodes::await_first_node(const std::vector<std::string>& addresses, const Check& check,
                                     std::chrono::nanoseconds timeout, const OnChosen& on_chosen) {
   std::call_once(first_checks_once_, [&] {
     const Clock::time_point deadline = Clock::now() + timeout;
+    std::vector<std::string> nodes;  // a repeated address must not count twice in a majority
+    for (const std::string& address : addresses) {
+      if (!std::ranges::contains(nodes, address)) {
+        nodes.push_back(address);
+      }
+    }
     std::unique_lock lock(mutex_);
     first_results_.resize(nodes.size());
     start_first_check(0, nodes.front(), check);

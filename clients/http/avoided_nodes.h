@@ -29,7 +29,7 @@ class AvoidedNodes {
   // Checks the first of `nodes`, and all others at once unless it responds within its head start.
   // Waits until choose_first_node() is final, but at most for `timeout`. Each checked node is
   // avoided until it responds. Only the first call checks, and no call returns before `on_chosen`.
-  void await_first_node(const std::vector<std::string>& nodes, const Check& check,
+  void await_first_node(const std::vector<std::string>& addresses, const Check& check,
                         std::chrono::nanoseconds timeout, const OnChosen& on_chosen);
   void add(const std::string& node);
   void remove(const std::string& node);

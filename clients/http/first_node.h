@@ -6,14 +6,15 @@
 
 #include <algorithm>
 #include <chrono>
+#include <cstddef>
 #include <cstdint>
 #include <span>
 #include <string>
 
 namespace quorate::client {
 
-// For this long, only the first address counts. While its node is healthy, all programs with the
-// same list therefore begin in the same cluster.
+// For this long, only the first address counts. As long as its node responds in time, all programs
+// with the same list therefore begin in the same cluster.
 inline constexpr std::chrono::milliseconds kFirstNodeHeadStart(50);
 
 struct FirstCheck {
@@ -29,21 +30,34 @@ struct FirstChoice {
 };
 
 // Chooses a node of the cluster to which most addresses belong, or else the first node that has not
-// failed.
+// failed. Unless that is the first address, the choice is not final while the pending checks could
+// give another cluster a majority.
 [[nodiscard]] inline FirstChoice choose_first_node(std::span<const FirstCheck> checks) {
   using enum FirstCheck::State;
-  for (size_t node = 0; node < checks.size(); ++node) {
-    const auto agrees = [&id = checks[node].cluster_id](const FirstCheck& check) {
+  const auto is_majority = [checks](ptrdiff_t count) { return 2 * count > std::ssize(checks); };
+  const auto cluster_size = [checks](const FirstCheck& member) {
+    return std::ranges::count_if(checks, [&id = member.cluster_id](const FirstCheck& check) {
       return check.state == kPassed && !id.empty() && check.cluster_id == id;
-    };
-    if (agrees(checks[node]) && 2 * std::ranges::count_if(checks, agrees) > std::ssize(checks)) {
+    });
+  };
+  for (size_t node = 0; node < checks.size(); ++node) {
+    if (checks[node].state == kPassed && is_majority(cluster_size(checks[node]))) {
       return {node};
     }
   }
   for (size_t node = 0; node < checks.size(); ++node) {
-    if (checks[node].state != kFailed) {
-      return {node, checks[node].state == kPassed};
+    if (checks[node].state == kFailed) {
+      continue;
     }
+    ptrdiff_t largest_rival = 0;
+    for (const FirstCheck& other : checks) {
+      if (other.cluster_id != checks[node].cluster_id) {
+        largest_rival = std::max(largest_rival, cluster_size(other));
+      }
+    }
+    const ptrdiff_t pending = std::ranges::count(checks, kPending, &FirstCheck::state);
+    const bool is_contested = node > 0 && is_majority(largest_rival + pending);
+    return {node, checks[node].state == kPassed && !is_contested};
   }
   return {};
 }

@@ -83,7 +83,8 @@ TEST(http_client, a_slow_first_node_is_kept_if_the_wait_for_its_check_runs_out) 
     return std::optional(node);
   };
   std::string chosen;
-  avoided.await_first_node({"slow", "foreign"}, check, 4 * kFirstNodeHeadStart,
+  // A repeated address counts once, so it has no majority.
+  avoided.await_first_node({"slow", "foreign", "foreign"}, check, 4 * kFirstNodeHeadStart,
                            [&](const auto& node, const auto&) { chosen = node; });
   EXPECT_EQ(chosen, "slow");
   EXPECT_FALSE(avoided.contains("slow"));
@@ -106,6 +107,11 @@ TEST(http_client, a_later_address_is_chosen_only_with_a_majority_or_after_the_ea
   EXPECT_EQ(choose({failed, ours, pending}), 1u);
   EXPECT_EQ(choose({pending, foreign, ours, ours, ours}), 2u);
   EXPECT_EQ(choose({failed, failed}), 0u);
+  // After a failure, the next address must wait while another cluster could get a majority.
+  EXPECT_EQ(choose({failed, foreign, pending, pending, pending}), std::nullopt);
+  EXPECT_EQ(choose({failed, foreign, ours, ours, pending}), std::nullopt);
+  EXPECT_EQ(choose({failed, foreign, ours, ours, ours}), 2u);
+  EXPECT_EQ(choose({failed, ours, ours, pending, pending}), 1u);
 }
 
 // Nothing else would end this attempt. A program's exit waits for its first checks.

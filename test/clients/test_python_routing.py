@@ -166,6 +166,10 @@ def test_concurrent_first_calls_check_each_address_at_most_once(shared, monkeypa
         (["failed", "ours", "pending"], True, 1),
         (["pending", "foreign", "ours", "ours", "ours"], True, 2),
         (["failed", "failed"], True, 0),
+        (["failed", "foreign", "pending", "pending", "pending"], False, 1),
+        (["failed", "foreign", "ours", "ours", "pending"], False, 1),
+        (["failed", "foreign", "ours", "ours", "ours"], True, 2),
+        (["failed", "ours", "ours", "pending", "pending"], True, 1),
     ],
 )
 def test_a_later_address_is_chosen_only_with_a_majority_or_after_the_earlier_ones_fail(

@@ -7,6 +7,7 @@ passes. A node that is only slow with this request passes, and if all nodes are 
 node does. clients/http/http_client.cc follows the same rules.
 """
 
+import collections
 import time
 from typing import Any, NamedTuple
 
@@ -15,8 +16,8 @@ from ._http import Response
 from ._nodes import Node, Route, advertised_nodes
 
 CHECK_TIMEOUT = 1.0  # seconds
-# For this long, only the first address counts. While its node is healthy, all programs with the
-# same list therefore begin in the same cluster.
+# For this long, only the first address counts. As long as its node responds in time, all programs
+# with the same list therefore begin in the same cluster.
 _HEAD_START = 0.05  # seconds
 # The connect timeout, including TLS, while there is another node to try.
 _CONNECT_TIMEOUT = 2.0
@@ -94,7 +95,7 @@ class FirstChecks:
         """Returns the nodes to check in the background, and for how many seconds to wait for any
         result. Returns None once the transport should call finish()."""
         node, left = self._choice(), self._deadline - time.monotonic()
-        if node in self._clusters or len(self._failed) == len(self._nodes) or left <= 0:
+        if self._is_final(node) or len(self._failed) == len(self._nodes) or left <= 0:
             return None
         is_first = self._started == 0
         due = self._nodes[:1] if is_first else self._nodes[self._started :]
@@ -123,6 +124,18 @@ class FirstChecks:
             if 2 * len(members) > len(self._nodes):
                 return members[0]
         return next((node for node in self._nodes if node not in self._failed), self._nodes[0])
+
+    def _is_final(self, choice: Node) -> bool:
+        """Unless it is the first address, a choice is not final while the pending checks could give
+        another cluster a majority."""
+        clusters = self._clusters.copy()
+        if choice not in clusters:
+            return False
+        rivals = collections.Counter(filter(None, clusters.values()))
+        del rivals[clusters[choice]]
+        pending = len(self._nodes) - len(clusters) - len(self._failed)
+        is_contested = 2 * (max(rivals.values(), default=0) + pending) > len(self._nodes)
+        return choice == self._nodes[0] or not is_contested
 
 
 class HealthMonitor:
