@@ -540,7 +540,13 @@ class Gate(Tree):
             ),
         )
         self.assertEqual(self.read("calls").count("quorate test ctest"), 1)
-        self.assertIn("quorate-sim --gate --first 1 ", self.read("calls"))
+        self.assertEqual(self.read("calls").count("quorate-sim --seeds"), 1)
+
+    def test_a_failure_of_a_step_in_the_background_fails_the_gate(self):
+        self.script("bin/npm", 'mkdir -p node_modules; [ "$1" != test ] || ! echo "✖ a view"')
+        code, output = self.call("./dev", "test", "--all")
+        self.assertEqual((code, output.splitlines()[-2]), (1, "FAILED browser: a view"))
+        self.assertEqual(self.read("calls").count("quorate-sim --seeds"), 2)
 
     def test_a_compiler_warning_fails_only_ci(self):
         self.write("quorate.doubtful")

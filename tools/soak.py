@@ -38,7 +38,7 @@ FUZZED = (
 PARTS = {
     "sim": Part(
         "every plan of the simulator, with fresh seeds",
-        "./dev sim --gate --first {seed}",
+        "./dev sim --full --first {seed}",
         r"^FAILED seed (\d+) plan (\w+)",
         "./dev sim --seed {} --plan {}",
     ),

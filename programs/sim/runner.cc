@@ -21,7 +21,7 @@ namespace {
 
 using WallClock = std::chrono::steady_clock;
 
-// The maximum number of extra rounds of seeds that --gate runs for a plan whose required rare
+// The maximum number of extra rounds of seeds that --full runs for a plan whose required rare
 // events (SimulationPlan::must_reach) have not all occurred yet.
 constexpr uint64_t kExtraSeedRoundsMax = 4;
 
@@ -232,19 +232,19 @@ Totals run_seeds(const std::vector<SimulationPlan>& plans, const RunnerOptions& 
   }
   TotalsAccumulator accumulator;
   SimulationPool pool(options, accumulator);
-  const bool is_gate = options.seeds == 0;
+  const bool is_full = options.seeds == 0;
   uint64_t seeds_per_plan = 0;
   for (const SimulationPlan* const plan : selected_plans) {
     seeds_per_plan = std::max(seeds_per_plan, plan->must_reach_seeds);
   }
   const uint64_t end_seed =
-      options.first_seed + (is_gate ? seeds_per_plan * selected_plans.size() : options.seeds);
+      options.first_seed + (is_full ? seeds_per_plan * selected_plans.size() : options.seeds);
   uint64_t next_seed = options.first_seed;
   for (; next_seed < end_seed && !pool.should_stop(); ++next_seed) {
     pool.launch(*selected_plans[next_seed % selected_plans.size()], next_seed);
   }
   pool.finish();
-  for (uint64_t round = 0; is_gate && round < kExtraSeedRoundsMax; ++round) {
+  for (uint64_t round = 0; is_full && round < kExtraSeedRoundsMax; ++round) {
     for (const SimulationPlan* const plan : selected_plans) {
       for (uint64_t i = 0;
            i < plan->must_reach_seeds && !accumulator.unreached_counters(*plan).empty(); ++i) {

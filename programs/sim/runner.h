@@ -5,7 +5,7 @@
 // Seed i runs plan number i modulo the number of plans, or the one plan that was requested. Each
 // failure is printed with the command that replays it. A plan lists rare events that must occur in
 // at least one of its runs (must_reach). If one of these events never occurs, the plan fails. With
-// --gate, the runner tries additional seeds before it reports that failure.
+// --full, the runner tries additional seeds before it reports that failure.
 #pragma once
 
 #include <cstdint>
@@ -21,7 +21,7 @@ namespace quorate::sim {
 
 struct RunnerOptions {
   uint64_t first_seed = 1;
-  // The number of seeds to run. With zero (--gate), each plan runs until all the rare events that
+  // The number of seeds to run. With zero (--full), each plan runs until all the rare events that
   // it requires (SimulationPlan::must_reach) have occurred.
   uint64_t seeds = 0;
   std::string plan;    // empty: all

@@ -17,7 +17,7 @@ namespace {
 
 constexpr std::string_view kUsage =
     "quorate-sim --seeds N [--first S] [--plan P] [--jobs J]   run N seeds on all plans, or on P\n"
-    "quorate-sim --gate [--first S]                            run all plans in full, as CI does\n"
+    "quorate-sim --full [--first S]                            cover the code paths of all plans\n"
     "quorate-sim --seed S --plan P [--quiet] [--mutant M]      replay a seed, print its timeline\n"
     "quorate-sim --mutants [--mutant M]                        test that injected bugs are found\n"
     "quorate-sim --list                                        list the plans (test scenarios)\n";
@@ -25,7 +25,7 @@ constexpr std::string_view kUsage =
 struct Arguments {
   RunnerOptions runner;
   uint64_t seed = 0;
-  bool gate = false;
+  bool full = false;
   bool replay = false;
   bool mutants = false;
   bool list = false;
@@ -42,8 +42,8 @@ bool* find_switch(std::string_view arg, Arguments& out) {
   if (arg == "--quiet") {
     return &out.quiet;
   }
-  if (arg == "--gate") {
-    return &out.gate;
+  if (arg == "--full") {
+    return &out.full;
   }
   return nullptr;
 }
@@ -73,8 +73,8 @@ bool parse_arguments(const std::vector<std::string_view>& args, Arguments& out) 
       return false;
     }
   }
-  // To run many seeds, exactly one of --gate and --seeds must be given.
-  return out.replay || out.mutants || out.list || out.gate == (out.runner.seeds == 0);
+  // To run many seeds, exactly one of --full and --seeds must be given.
+  return out.replay || out.mutants || out.list || out.full == (out.runner.seeds == 0);
 }
 
 const SimulationPlan* find_plan(const std::vector<SimulationPlan>& plans, const std::string& name) {
