@@ -162,6 +162,7 @@ def overwrite_through_snapshots(cluster, megabytes):
         write(http, "DELETE", "/v1/kv/%7Bone%7Dbig")
 
 
+@pytest.mark.soak
 def test_the_cluster_keeps_the_log_for_an_archiver_also_across_restarts(directory, tmp_path):
     archive = tmp_path / "archive"
     with Cluster(

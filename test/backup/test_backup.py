@@ -373,6 +373,7 @@ def test_a_backup_that_does_not_fit_into_memory_changes_nothing(directory, tmp_p
         small.wait(lambda: "" if run(small, "kv", "put", "a", "1").returncode == 0 else "refused")
 
 
+@pytest.mark.soak
 def test_a_node_without_a_replica_forwards_a_backup_and_a_restore(directory, tmp_path):
     path, sparse = str(tmp_path / "all.qb"), {**STEADY, "cluster.replication": 1}
     items = [{"key": f"k{n}", "value": os.urandom(500).hex()} for n in range(8_000)]
@@ -548,6 +549,7 @@ def test_a_misspelt_backup_subcommand_gets_a_suggestion_and_writes_no_file(
     assert os.listdir() == []
 
 
+@pytest.mark.soak
 def test_a_restore_that_meets_the_memory_limit_leaves_no_temporary_key(directory, tmp_path):
     path = str(tmp_path / "all.qb")
     with Cluster(directory, 1, {**NO_SPILLING, "cluster.partitions": 1}) as cluster:

@@ -125,6 +125,7 @@ def test_deleted_keys_are_restored_into_a_live_cluster(cluster, tmp_path):
     assert b"0 stored, 1 kept" in done.stdout, done
 
 
+@pytest.mark.soak
 def test_nodes_that_joined_later_restart_after_all_addresses_have_changed(cluster):
     """No founding node is left, so only cluster.nodes has the addresses of the others."""
     client = cluster.nodes[1].client()

@@ -359,7 +359,12 @@ def test_random_changes_of_a_stream_arrive(ours, tmp_path, direction):
 
 
 @pytest.mark.parametrize(
-    "flags, uses_url", [([], False), (["--partitions", "3"], False), (["--partitions", "3"], True)]
+    "flags, uses_url",
+    [
+        pytest.param([], False, marks=pytest.mark.soak),
+        (["--partitions", "3"], False),
+        pytest.param(["--partitions", "3"], True, marks=pytest.mark.soak),
+    ],
 )
 def test_the_guide_gives_a_keyspace_in_use_more_partitions(ours, flags, uses_url):
     create, copy = (

@@ -214,7 +214,14 @@ def test_a_continuous_import_detects_swapdb_despite_config_resetstat(ours, tmp_p
         assert_same(everything(ours.nodes[1].resp), everything(old))
 
 
-@pytest.mark.parametrize("event", ["PING", "FLUSHDB", "SWAPDB 0 3"])
+@pytest.mark.parametrize(
+    "event",
+    [
+        "PING",
+        pytest.param("FLUSHDB", marks=pytest.mark.soak),
+        pytest.param("SWAPDB 0 3", marks=pytest.mark.soak),
+    ],
+)
 def test_a_continuous_import_has_all_changes_when_it_ends(ours, tmp_path, event):
     with real_redis(tmp_path) as old, contextlib.ExitStack() as writers:
         send(old, *every_kind())

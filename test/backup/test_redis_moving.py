@@ -318,6 +318,7 @@ def busy_step(n):
     ]
 
 
+@pytest.mark.soak
 def test_data_backed_up_under_load_matches_redis_after_the_same_commands(directory, tmp_path):
     archive, file = tmp_path / "archive", tmp_path / "one.qb"
     with Cluster(f"{directory}/source", count=1, settings=STEADY) as source:
@@ -442,6 +443,7 @@ def test_the_state_after_random_commands_is_restored_exactly(ours, directory, tm
             assert_same(everything(other), expected)
 
 
+@pytest.mark.soak
 def test_a_transaction_at_a_quota_is_done_whole_or_not_at_all(directory):
     chance = random.Random(15)
     with Cluster(directory, count=1, settings=ONE_GROUP) as cluster:

@@ -144,7 +144,12 @@ def test_a_rebuilt_replica_does_not_apply_a_skipped_command_that_is_still_in_the
 @pytest.mark.unsanitized
 @pytest.mark.parametrize(
     "fate",
-    [pytest.param("stopped", marks=pytest.mark.soak), "killed", "wiped", "restored from a copy"],
+    [
+        pytest.param("stopped", marks=pytest.mark.soak),
+        "killed",
+        pytest.param("wiped", marks=pytest.mark.soak),
+        pytest.param("restored from a copy", marks=pytest.mark.soak),
+    ],
 )
 def test_a_majority_cannot_skip_a_command_that_one_node_has_acknowledged(three, tmp_path, fate):
     three.wait_settled()

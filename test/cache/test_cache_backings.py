@@ -382,7 +382,9 @@ def distant(server):
         relay.shutdown()
 
 
-@pytest.mark.parametrize("count, backlog", [(1, 0), (3, 20_000)])
+@pytest.mark.parametrize(
+    "count, backlog", [(1, 0), pytest.param(3, 20_000, marks=pytest.mark.soak)]
+)
 def test_a_graceful_stop_under_load_saves_every_acknowledged_write(
     tmp_path, server, distant, count, backlog
 ):

@@ -562,6 +562,7 @@ def test_transaction_size_limits_do_not_apply_to_a_forwarded_pipeline(steady):
         assert resp(node, *copies, lines=len(copies)) == b":1\r\n" * len(copies)
 
 
+@pytest.mark.soak
 def test_a_node_low_on_memory_refuses_only_writes_that_add_data(directory, keep):
     with Cluster(directory, 3, {**STEADY, **NO_SPILLING, "memory.state_max": "128MiB"}) as made:
         node = made.start().running()[0]

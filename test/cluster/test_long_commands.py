@@ -292,7 +292,9 @@ def test_a_read_overtakes_a_backlog_of_slow_reads(directory, tmp_path, keep, has
         keep(cluster)
 
 
-@pytest.mark.parametrize("kind", ["slow", "large", "compressed"])
+@pytest.mark.parametrize(
+    "kind", ["slow", "large", pytest.param("compressed", marks=pytest.mark.soak)]
+)
 def test_an_http_read_overtakes_the_same_reads_of_another_user(directory, tmp_path, keep, kind):
     """Slow reads queue up at the leader, and large ones at the node that has received them. The
     compressed ones need no group, and queue up in the HTTP server."""
@@ -734,6 +736,7 @@ def test_a_restart_retries_the_command_that_halted_a_group(directory, keep):
         keep(cluster)
 
 
+@pytest.mark.soak
 def test_a_single_halted_replica_forwards_requests_and_can_be_rebuilt(three):
     node = three.followers()[0]
     number = crash_twice(three, [node])

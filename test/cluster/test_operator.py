@@ -144,6 +144,7 @@ def test_a_queue_at_the_memory_limit_refuses_messages_while_keys_and_locks_work(
         assert client.insist("POST", "/v1/queues/backlog/produce", json.dumps(batch)).ok
 
 
+@pytest.mark.soak
 def test_at_the_limit_a_value_may_shrink_and_freed_memory_returns_to_the_system(directory):
     with Cluster(directory, 1, {**NO_SPILLING, "memory.state_max": "192MiB"}) as cluster:
         node = cluster.start().nodes[1]

@@ -5,6 +5,7 @@ import contextlib
 import re
 import socket
 
+import pytest
 import redis
 
 from cluster import Cluster
@@ -87,6 +88,7 @@ def test_leaders_move_to_the_first_preferred_zone_that_is_alive(directory):
         wait_for_status(cluster, led_by(1, 2, 3))
 
 
+@pytest.mark.soak
 def test_replicas_move_off_a_dead_node_and_back_when_it_returns(directory):
     def holds(status):
         return sum(4 in each for each in voters(status))

@@ -476,6 +476,7 @@ def test_a_login_does_not_carry_watched_keys_into_another_keyspace(log_in):
     assert "keys are watched" in link.ask("hello 2 auth jobs jobs-password")
 
 
+@pytest.mark.soak
 def test_a_flood_of_wrong_passwords_from_the_same_address_does_not_block_a_login(shared, log_in):
     root = log_in("root", "acl setuser late on >late-password ~* +@all")
     *flood, late = [Link(shared.nodes[1]) for _ in range(45)]

@@ -191,6 +191,7 @@ def test_keys_that_were_chosen_to_collide_cost_no_more_than_others(single):
     assert cpu_seconds(node.process) - before < 2
 
 
+@pytest.mark.soak
 @pytest.mark.unsanitized
 def test_a_transaction_refused_as_too_expensive_stays_unapplied_after_a_restart(three):
     client = client_of(three.running()[0])

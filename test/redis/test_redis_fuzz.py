@@ -157,7 +157,7 @@ def test_valid_commands_stop_no_node_while_leaders_move_and_keyspaces_change(clu
             for name in [*KEYSPACES] * (CLIENTS // len(KEYSPACES))
         ]
         try:
-            for number in range(rounds(2_000, quick=40)):
+            for number in range(rounds(2_000, quick=12)):
                 fuzzer.wait_for_pipelines(clients)
                 faults[number % len(faults)](random.choice(list(KEYSPACES)))
         finally:

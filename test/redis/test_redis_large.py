@@ -165,6 +165,7 @@ def test_keys_can_list_more_than_fits_into_a_frame(nodes):
     assert sorted(client.keys("{b}long*")) == keys
 
 
+@pytest.mark.soak
 @pytest.mark.unsanitized
 def test_a_transaction_can_watch_and_set_more_keys_than_one_batch_has(nodes):
     keys = [f"{{b}}{n:017}" for n in range(100_000)]

@@ -63,6 +63,7 @@ def test_a_full_node_makes_the_others_refuse_writes_too(directory):
         cluster.wait(lambda: "" if reply_to(client, "SET", "a", "b") == b"OK" else "still refused")
 
 
+@pytest.mark.soak
 def test_memory_pressure_evicts_cache_keys_to_make_room_for_other_keyspaces(directory):
     with Cluster(directory, settings=ONE_PARTITION) as cluster:
         small = shrink_a_follower(cluster)
@@ -306,9 +307,9 @@ def test_allow_oom_scripts_fail_once_the_memory_reserve_is_used_up(directory):
     "line",
     [
         pytest.param("LMOVE jobs NAME LEFT LEFT", marks=pytest.mark.soak),
-        "ONCE ID LMOVE jobs NAME LEFT LEFT",
+        pytest.param("ONCE ID LMOVE jobs NAME LEFT LEFT", marks=pytest.mark.soak),
         "KV.LIMIT NAME 9 1 1000000",
-        "XAUTOCLAIM stream group NAME 0 0 JUSTID",
+        pytest.param("XAUTOCLAIM stream group NAME 0 0 JUSTID", marks=pytest.mark.soak),
     ],
 )
 def test_commands_that_store_new_names_fail_once_the_memory_reserve_is_used_up(directory, line):
@@ -330,6 +331,7 @@ def test_commands_that_store_new_names_fail_once_the_memory_reserve_is_used_up(d
         assert reply_to(client, "LPOP", "jobs") != "OOM"
 
 
+@pytest.mark.soak
 def test_a_restart_evicts_no_keys_after_maxmemory_was_raised(directory):
     with Cluster(directory, settings=ONE_PARTITION) as cluster:
         client = connect(cluster.start().nodes[1].resp)

@@ -82,6 +82,7 @@ def wait_until_spilled(node, mebibytes):
     wait_until(lambda: spilled_bytes(node) > mebibytes * MIB)
 
 
+@pytest.mark.soak
 def test_a_backlog_of_four_memory_limits_survives_kills_a_transfer_and_a_restore(directory):
     backup = f"{directory}/backup.qb"
     with Cluster(f"{directory}/source", 3, WITH_SNAPSHOTS) as cluster:
@@ -186,6 +187,7 @@ def test_a_volatile_policy_does_not_keep_a_backlog_in_memory_after_a_restart(dir
         assert connect(node).lindex("jobs", count - 1) == job(count - 1)
 
 
+@pytest.mark.soak
 @pytest.mark.unsanitized
 def test_a_start_obeys_a_limit_that_was_lowered_at_run_time(directory):
     with Cluster(directory, 1, {**SETTINGS, "memory.state_max": "256MiB"}) as cluster:

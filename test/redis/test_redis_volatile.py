@@ -251,6 +251,7 @@ def test_a_quota_evicts_by_default_and_refuses_without_a_policy(shared, pages):
             client.set(key, "value")
 
 
+@pytest.mark.soak
 def test_the_memory_limit_evicts_volatile_keys_and_no_durable_ones(directory):
     with Cluster(directory, settings={**ONE_GROUP, "memory.state_max": "64MiB"}) as cluster:
         create(cluster.start().wait_settled(), "pages", volatile=True)
@@ -346,7 +347,7 @@ def test_the_check_for_stale_values_finds_a_value_that_returns():
     [
         pytest.param({"volatile": True}, marks=pytest.mark.soak),
         {"volatile": True, "local_reads": True},
-        {"local_reads": True},
+        pytest.param({"local_reads": True}, marks=pytest.mark.soak),
     ],
     ids="+".join,
 )

@@ -68,6 +68,7 @@ def run_smallest(directory, name, *options, path=os.environ["PATH"]):
     )
 
 
+@pytest.mark.soak
 def test_each_benchmark_runs_at_its_smallest_size(directory):
     """The benches mostly wait for elections, so several run at once."""
     usage = subprocess.check_output([BINARY, "bench", "dev", "--help"], text=True)

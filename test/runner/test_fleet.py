@@ -128,6 +128,7 @@ def test_gtest_has_the_same_verdicts_on_workers_as_locally(project, program):
     assert outcomes(project.run("gtest", program, code=1)) == VERDICTS
 
 
+@pytest.mark.soak
 def test_pytest_has_the_same_verdicts_on_workers_as_locally(project):
     project.write("tests/test_a.py", PYTEST.format(count=20))
     project.write("tests/test_broken.py", "import no_such_module\n")
@@ -144,6 +145,7 @@ def test_pytest_has_the_same_verdicts_on_workers_as_locally(project):
     assert set(again) == {name for name, outcome in here.items() if outcome == "failed"}
 
 
+@pytest.mark.soak
 def test_a_failure_names_the_package_that_a_worker_lacks(project, tmp_path):
     """Only the first import succeeds, which is the one that lists the tests."""
     project.write(
@@ -160,6 +162,7 @@ def test_it(): pass
     assert "could not import 'rare'" in results["test_a.py::test_it"]["message"]
 
 
+@pytest.mark.soak
 def test_a_session_fixture_that_fails_in_teardown_fails_the_run(project):
     project.write(
         "test_a.py",
@@ -265,6 +268,7 @@ echo two >> data && test $(wc -l < data) = 2
     assert (distant.folder / "data").read_text() == "one\n", "a test has changed the client's file"
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(not shutil.which("ctest"), reason="there is no ctest")
 def test_build_outputs_and_python_modules_are_copied_to_workers(distant):
     distant.write("build/program", "#!/bin/sh\ntest -f $(dirname $0)/library.so\n").chmod(0o755)
@@ -305,6 +309,7 @@ def test_sigint_stops_the_tests_on_all_workers(project):
     wait_until(lambda: not processes_with("sleep\x009876"))
 
 
+@pytest.mark.soak
 def test_processes_that_tests_leave_behind_end_with_the_run(project, tmp_path):
     mark = f"{tmp_path}/daemon"
     project.write(

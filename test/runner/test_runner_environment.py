@@ -74,6 +74,7 @@ def test_a_worker_with_another_interpreter_is_refused(remote):
     assert "runs pytest with otherpy 3." in said and "the client uses cpython 3." in said
 
 
+@pytest.mark.soak
 def test_a_worker_with_other_modules_packages_or_plugins_is_refused(remote):
     site = remote.folder.with_name("site")
     remote.environment["PYTHONPATH"] = str(site)
@@ -89,6 +90,7 @@ def test_a_worker_with_other_modules_packages_or_plugins_is_refused(remote):
     assert "the client lacks the plugin mute" in said and "harmless" not in said
 
 
+@pytest.mark.soak
 def test_a_worker_with_other_modules_in_a_path_that_the_project_adds_is_refused(remote):
     folders = [remote.folder.with_name(name) for name in ("by_ini", "by_conftest")]
     for folder in folders:

@@ -41,25 +41,28 @@ PACKAGE = {
     "gate/__init__.py": "from gate import util\ndef pytest_runtest_call(): assert util.IS_OFF\n",
     "gate/util.py": "import os\nIS_OFF = 'PYTEST_XDIST_WORKER' in os.environ\n",
 }
+MORE_FAILING_PROJECTS = [
+    (
+        {"conftest.py": "import pytest\ndef pytest_collection(): raise pytest.UsageError('x')"},
+        "the hook pytest_collection in conftest.py",
+    ),
+    (
+        {"conftest.py": "import pytest\ndef pytest_runtestloop(): pytest.exit('x', 1)"},
+        "the hook pytest_runtestloop",
+    ),
+    ({"deep/er/conftest.py": LEAKS, "deep/er/test_b.py": PASSING}, "in deep/er/conftest.py"),
+    ({"conftest.py": REGISTERED}, "the hook pytest_sessionfinish"),
+    ({"ours.py": LEAKS, "test_b.py": "pytest_plugins = ['ours']"}, "in ours.py"),
+    (PACKAGE, "the plugin pytest-gate"),
+]
 
 
 @pytest.mark.parametrize(
     "files, said",
     [
-        (
-            {"conftest.py": "import pytest\ndef pytest_collection(): raise pytest.UsageError('x')"},
-            "the hook pytest_collection in conftest.py",
-        ),
-        (
-            {"conftest.py": "import pytest\ndef pytest_runtestloop(): pytest.exit('x', 1)"},
-            "the hook pytest_runtestloop",
-        ),
         ({"conftest.py": LEAKS}, "the hook pytest_sessionfinish"),
-        ({"deep/er/conftest.py": LEAKS, "deep/er/test_b.py": PASSING}, "in deep/er/conftest.py"),
-        ({"conftest.py": REGISTERED}, "the hook pytest_sessionfinish"),
-        ({"ours.py": LEAKS, "test_b.py": "pytest_plugins = ['ours']"}, "in ours.py"),
         (INSTALLED, "the plugin pytest-gate"),
-        (PACKAGE, "the plugin pytest-gate"),
+        *[pytest.param(*case, marks=pytest.mark.soak) for case in MORE_FAILING_PROJECTS],
     ],
 )
 def test_a_run_fails_whenever_plain_pytest_would_fail(project, files, said):
@@ -80,6 +83,7 @@ def test_a_run_fails_whenever_plain_pytest_would_fail(project, files, said):
     assert "cannot run in parallel" not in done.stdout
 
 
+@pytest.mark.soak
 def test_the_suggested_option_keeps_a_run_parallel(project):
     for name, text in {"test_a.py": PASSING, **INSTALLED}.items():
         project.write(name, text)
@@ -88,6 +92,7 @@ def test_the_suggested_option_keeps_a_run_parallel(project):
     assert done.returncode == 0 and "single pytest process" not in done.stderr, done.stderr
 
 
+@pytest.mark.soak
 def test_the_hooks_of_an_installed_plugin_decide_unless_it_is_declared_safe(project):
     for name, text in {"test_a.py": PASSING, **INSTALLED}.items():
         project.write(name, text)
@@ -102,6 +107,7 @@ def test_the_hooks_of_an_installed_plugin_decide_unless_it_is_declared_safe(proj
     assert done.returncode == 0 and "single pytest process" not in done.stderr, done.stderr
 
 
+@pytest.mark.soak
 def test_a_run_with_one_slot_uses_a_single_plain_pytest_process(project):
     project.write(
         "test_a.py",
@@ -134,6 +140,7 @@ def test_known(): assert 0
     assert len(project.run(*PYTEST, "-j1", "-k", "leaks", "test_a.py", "--", "-n2", code=0)) == 1
 
 
+@pytest.mark.soak
 def test_a_test_file_outside_the_pytest_rootdir_is_run(project):
     project.write("config/pytest.ini", "[pytest]\n")
     project.write("tests/test_a.py", PASSING + "def test_bad(): assert 0\n")
@@ -141,6 +148,7 @@ def test_a_test_file_outside_the_pytest_rootdir_is_run(project):
     assert sorted(outcomes(results).values()) == ["failed", "passed"]
 
 
+@pytest.mark.soak
 def test_pyargs_may_name_a_module_outside_the_root_folder(project):
     project.write("config/pytest.ini", "[pytest]\n")
     project.write("package/__init__.py", "")
@@ -151,6 +159,7 @@ def test_pyargs_may_name_a_module_outside_the_root_folder(project):
     assert sorted(outcomes(results).values()) == ["failed", "passed"]
 
 
+@pytest.mark.soak
 def test_plain_pytest_on_a_worker_finds_the_configuration_in_a_parent_folder(remote):
     remote.write("pytest.ini", "[pytest]\npython_functions = check_*\n")
     remote.write("tests/deep/conftest.py", LEAKS)
@@ -163,7 +172,7 @@ def test_plain_pytest_on_a_worker_finds_the_configuration_in_a_parent_folder(rem
     }
 
 
-@pytest.mark.parametrize("slots", ["-j1", "-j2"])
+@pytest.mark.parametrize("slots", ["-j1", pytest.param("-j2", marks=pytest.mark.soak)])
 def test_tests_do_not_inherit_environment_variables_from_the_worker(remote, slots):
     remote.write(
         "test_a.py",

@@ -142,6 +142,7 @@ def test_a_run_stopped_during_collection_is_not_reported_as_an_empty_suite(proje
     assert "no tests have been run" in project.call("results").stderr
 
 
+@pytest.mark.soak
 def test_a_file_that_crashes_on_import_is_reported_as_crashed(project):
     project.write("test_import.py", "import os\nos._exit(3)\n")
     project.write("test_other.py", "def test_one(): pass\n")
@@ -179,7 +180,7 @@ def module(): note("module begins"); yield; note("module ends")
     assert log == ["session begins", *["module begins", "module ends"] * 3, "session ends"]
 
 
-def test_pytest_arguments_select_the_tests(project):
+def test_pytest_arguments_select_the_tests(project, rounds):
     project.write(
         "test_a.py",
         "import pytest\ndef test_x(): pass\ndef test_y(): pass\n"
@@ -192,13 +193,14 @@ def test_pytest_arguments_select_the_tests(project):
         (["test_b.py", "test_a.py::test_y"], {"test_b.py::test_x", "test_a.py::test_y"}),
         (["--lazy", "-k", "not test_x"], {"test_a.py::test_y", "test_a.py::test_z"}),
     ]
-    for words, expected in rows:
+    for words, expected in rows[: rounds(len(rows))]:
         assert set(project.run("pytest", *PYTHON, *words, code=0)) == expected, words
     wrong = project.call("pytest", *PYTHON, "--no-such-option")
     assert wrong.returncode == 2 and "--no-such-option" in wrong.stdout
     assert project.call("pytest", *PYTHON, "-k", "nothing").returncode == 2
 
 
+@pytest.mark.soak
 def test_failed_tests_can_be_rerun_and_retries_detect_flaky_tests(project):
     project.write(
         "test_a.py",
@@ -235,6 +237,7 @@ def test_the_failures_of_an_earlier_run_run_again(project):
     assert outcomes(again) == {"test_a.py::test_1": "failed"}
 
 
+@pytest.mark.soak
 def test_splitting_a_slow_file_across_processes_also_runs_newly_added_tests(project):
     slow = "import time\n" + "".join(f"def test_{n}(): time.sleep(0.2)\n" for n in range(6))
     project.write("test_slow.py", slow)
@@ -256,6 +259,7 @@ def pytest_runtest_setup():
     assert {each["slot"] for each in results.values()} == {1, 2}
 
 
+@pytest.mark.soak
 def test_a_report_has_the_beginning_and_the_end_of_a_long_output(project):
     project.write(
         "test_loud.py",
@@ -272,6 +276,7 @@ def test_loud():
     assert "characters left out" in output and len(output) < 100_000
 
 
+@pytest.mark.soak
 def test_an_interrupted_run_can_be_resumed(project):
     for name in "abcd":
         project.write(

@@ -146,6 +146,7 @@ def test_collect_only_and_conflicting_options_run_no_test(project):
     assert not (project.folder / "ran").exists()
 
 
+@pytest.mark.soak
 def test_each_process_imports_all_files_and_grouped_tests_share_a_process(anywhere):
     anywhere.write("test_a.py", IN_ORDER)
     group = "import pytest, sys\npytestmark = pytest.mark.xdist_group('one')\n"
@@ -161,6 +162,7 @@ def test_each_process_imports_all_files_and_grouped_tests_share_a_process(anywhe
         assert list(outcomes(anywhere.run(*PYTEST, "-n2", code=0)).values()) == ["passed"] * 5
 
 
+@pytest.mark.soak
 def test_a_remote_run_includes_submodules_parent_configuration_and_session_hooks(remote):
     """The project has a submodule, and its configuration is above the current folder."""
     remote.write("conftest.py", COUNTING)

@@ -455,6 +455,7 @@ def test_the_user_decides_whether_other_ignored_files_are_sent(remote, file):
         assert (f"would not be sent: {file}. " in done.stdout) == (code == 3)
 
 
+@pytest.mark.soak
 def test_workers_get_a_conftest_that_git_ignores(remote):
     remote.write(".gitignore", "conftest.py\n")
     remote.write("conftest.py", "def pytest_runtest_setup(): assert 0\n")

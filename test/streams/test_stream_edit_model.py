@@ -427,8 +427,9 @@ def test_unnamed_steps_from_one_function_keep_their_state_if_they_change_places(
         send_and_check(client, job, swapped, random.Random(1), 1)
 
 
-@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 16), marks=pytest.mark.soak)])
-def test_an_accepted_edit_gives_the_rows_of_the_model(nodes, client, seeds):
+@pytest.mark.soak
+def test_an_accepted_edit_gives_the_rows_of_the_model(nodes, client):
+    seeds = range(16)
     outcomes = sum(
         (check_random_edits(nodes, client, seed) for seed in seeds), collections.Counter()
     )

@@ -46,11 +46,11 @@ def result_rows(client):
 @pytest.mark.parametrize(
     "kind, name",
     [
-        ("process", None),
         ("join", "pairs"),
         *[
             pytest.param(*case, marks=pytest.mark.soak)
             for case in [
+                ("process", None),
                 ("process", "sums"),
                 ("join", None),
                 ("total", None),
@@ -268,6 +268,7 @@ CREATE VIEW regions AS SELECT region, sum(s) FROM sums JOIN shops USING (k) GROU
 """
 
 
+@pytest.mark.soak
 def test_an_edit_that_changes_what_state_means_is_refused(tmp_path, cluster, client, workers):
     def script(is_edited):
         text = DEFINITIONS + "".join(
@@ -359,7 +360,7 @@ def test_a_harmless_rewrite_of_a_key_keeps_the_state(tmp_path, cluster, client, 
     wait_until(lambda: client.get("out:7") == "2")
 
 
-@pytest.mark.parametrize("parallel", [1, 2])
+@pytest.mark.parametrize("parallel", [pytest.param(1, marks=pytest.mark.soak), 2])
 @pytest.mark.parametrize("kind", ["process", "window"])
 def test_the_older_rows_of_a_new_source_are_late(cluster, client, workers, kind, parallel):
     def submit(sources, more="", **options):
@@ -599,6 +600,7 @@ def test_a_checkpoint_with_an_old_plan_of_joins_is_refused_before_any_write(tmp_
     assert run("--drop-state", "out").returncode == 0
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("queries, is_portable", [(1, True), (3, False)])
 def test_only_keyed_state_loads_with_another_duckdb(tmp_path, queries, is_portable):
     saved = TESTDATA / "release-0.3.0/job.sql"

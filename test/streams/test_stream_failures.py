@@ -177,6 +177,7 @@ def test_the_job_of_a_dead_worker_resumes_within_two_seconds_while_the_first_nod
         keep(cluster)
 
 
+@pytest.mark.soak
 def test_a_stale_job_process_cannot_corrupt_the_output_file_of_its_successor(
     tmp_path, directory, keep
 ):
@@ -235,6 +236,7 @@ def test_checkpoints_of_a_removed_job_are_deleted(tmp_path, directory, keep):
         keep(cluster)
 
 
+@pytest.mark.soak
 def test_clusters_that_share_a_checkpoint_folder_keep_separate_files(tmp_path, directory, keep):
     """Both clusters have a job with the same name, and need its files for a restart."""
     place = tmp_path / "checkpoints"

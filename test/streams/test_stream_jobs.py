@@ -359,6 +359,7 @@ def check_refused_scripts(cluster, tmp_path, flink, start_over):
     assert "no such function" in status(cluster, "pages")["error"]
 
 
+@pytest.mark.soak
 def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, directory, keep):
     with (
         Gateway() as flink,
@@ -587,6 +588,7 @@ def test_a_worker_adopts_a_run_that_flink_was_still_planning(tmp_path, directory
         assert len(job) == 32 and job in status(cluster, "pages")["url"]
 
 
+@pytest.mark.soak
 def test_a_job_in_flink_resumes_from_its_last_state(tmp_path, directory, keep):
     with (
         Gateway() as flink,
@@ -643,6 +645,7 @@ def test_a_job_in_flink_resumes_from_its_last_state(tmp_path, directory, keep):
         keep(cluster)
 
 
+@pytest.mark.soak
 def test_an_edit_that_would_lose_state_in_flink_leaves_the_run_alone(tmp_path, directory, keep):
     with (
         Gateway() as flink,

@@ -268,6 +268,7 @@ def test_a_job_continues_in_a_restored_cluster(tmp_path, cluster, client, jobs):
         lead(redis.Redis(port=target.nodes[1].resp, decode_responses=True), "a", 2, total=3)
 
 
+@pytest.mark.soak
 def test_equivalent_key_expressions_count_as_the_same_sink(cluster, client, jobs):
     def board(key):
         return SCORES + views(top=(f"connector = 'sorted_set', key = '{key}'", BEST))

@@ -518,6 +518,7 @@ def test_a_job_built_in_python_writes_composite_keys_and_shows_its_steps_in_stat
         job.cancel()
 
 
+@pytest.mark.soak
 def test_a_job_begins_with_a_savepoint_that_the_client_has_made(fleet):
     nodes = f"127.0.0.1:{fleet[0].running()[0].http}"
     script = """

@@ -39,17 +39,16 @@ SILENT = re.compile(r"job\.sql:(\d+):\d+: this query emits rows only when its in
 Mode = collections.namedtuple("Mode", "rate threads kills partitions", defaults=[1, 0, 0])
 BACKLOG = 1_000_000
 CHEAP = [Mode(BACKLOG), Mode(0), Mode(BACKLOG, partitions=4)]
-KINDS = [
+# The gate runs one job in each of these modes.
+QUICK = [Mode(200), Mode(BACKLOG, threads=2, kills=1, partitions=2), *CHEAP]
+PACED = [
     Mode(60),
     Mode(60, kills=3),
     Mode(60, threads=2),
     Mode(40, threads=2, kills=2),
-    Mode(200),
     Mode(200, partitions=3),
-    Mode(BACKLOG, threads=2, kills=1, partitions=2),
-    *CHEAP,
 ]
-MODES = KINDS + CHEAP * 3 + [Mode(BACKLOG)] * 4
+MODES = QUICK + PACED + CHEAP * 3 + [Mode(BACKLOG)] * 4
 
 
 class Job:
@@ -162,7 +161,7 @@ def check_jobs(directory, first, count):
 
 
 def test_random_queries_give_correct_results_or_are_refused(tmp_path, rounds):
-    jobs = rounds(200, quick=len(KINDS))
+    jobs = rounds(200, quick=len(QUICK))
     right = check_jobs(tmp_path, random.randrange(1 << 28) * len(MODES), jobs)
     assert len(right) > 0.8 * jobs * QUERIES_PER_JOB
 

@@ -94,6 +94,7 @@ def test_a_keyed_function_sees_rows_and_timers_in_event_time_order(tmp_path, par
     assert sorted(tuple(json.loads(line).values()) for line in lines) == bursts_of(events)
 
 
+@pytest.mark.soak
 def test_the_state_and_the_timers_of_a_keyed_function_survive_kills(tmp_path):
     """The state is large enough for incremental checkpoints. The source is too slow to end before
     the last run."""
@@ -301,6 +302,7 @@ def report(context):
     yield {"k": context.key, "state": repr(list(context.state.items()))}
 
 
+@pytest.mark.soak
 def test_keys_that_have_left_the_cache_of_python_are_loaded_again():
     job, keys = streams.Job("many"), 55_000
     events = job.source(

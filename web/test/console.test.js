@@ -151,7 +151,7 @@ test('the scale of a chart is not written over its events', async () => {
 })
 
 test('every view says that it is loading while its script or its data is delayed', async () => {
-  const views = ['keys', 'locks', 'queues', 'cache', 'runs', 'streams', 'nodes', 'groups', 'events']
+  const views = isSoak ? ['keys', 'locks', 'queues', 'cache', 'runs', 'streams', 'nodes', 'groups', 'events'] : ['keys']
   const delays = [
     ['overview', /\/access\/self/],
     ['queues', /\/ui\/assets\/queues/],
