@@ -61,6 +61,7 @@ PROGRAM = """
 name="${0##*/}"
 echo "$name $*" >>"$TREE/calls"
 [ "$1" != dev ] || exec sleep 1000
+[ "$1" != --list ] || exec echo locks
 for last; do :; done
 case "$last" in *.xml) cp "$TREE/$name.xml" "$last" ;; esac
 if [ -e "$TREE/$name.out" ]; then cat "$TREE/$name.out"; exit 1; fi
@@ -532,8 +533,8 @@ class Gate(Tree):
             (
                 1,
                 [
-                    "FAILED unit: a.bad",
                     "FAILED web",
+                    "FAILED unit: a.bad",
                     "FAILED simulator: seed 7 plan locks: two holders",
                     "4 passed, 3 failed",
                 ],
